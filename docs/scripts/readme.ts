@@ -22,6 +22,7 @@ import { charts, drawChart } from '../../native-free-bench/report/charts.ts'
 import { movingDataTables } from '../../native-free-bench/report/moving-data.ts'
 import { microTable, questionSections, readmeSummary, setupTable } from '../../native-free-bench/report/pages.ts'
 import { readPublished } from '../../native-free-bench/report/published.ts'
+import { signUpText } from '../../native-free-bench/report/sign-up.ts'
 import { ifRatesMeasured, machinesTable, sizingTable } from '../../native-free-bench/report/sizing.ts'
 import { drawRunChart } from '../../native-free-bench/soak/chart.ts'
 import { evidencePath, readPublishedRun, runNames, runSection } from '../../native-free-bench/soak/report.ts'
@@ -785,6 +786,7 @@ export async function generatedSections(): Promise<Readonly<Record<string, strin
     sizing: ifRatesMeasured(benchmarks, () => sizingTable(benchmarks)),
     machines: machinesTable(benchmarks),
     'moving-data': movingDataTables(benchmarks),
+    'sign-up': signUpText(benchmarks),
     large: largeTable(readLarge(root)),
     billion: billionTable(readLarge(root)),
     ...Object.fromEntries(runNames.map((name) => [name, runSection(name)])),

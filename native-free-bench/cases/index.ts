@@ -21,7 +21,7 @@ import { movingData } from './moving-data.ts'
 import { redisCases } from './redis.ts'
 import { shardScaling } from './shard-scaling.ts'
 import { sitesCases } from './sites.ts'
-import { strongGet, strongPut } from './strong.ts'
+import { signUp, strongGet, strongPut } from './strong.ts'
 import { syncedPut } from './synced-put.ts'
 import { tableFill1kb } from './table-fill.ts'
 import { tableGet } from './table-get.ts'
@@ -43,7 +43,7 @@ export const allCases: readonly Case[] = [
     clusterFirstSecond,
     clusterIdle,
   ],
-  ...[strongGet, strongPut],
+  ...[strongGet, strongPut, signUp],
   ...mergingCases,
   ...sitesCases,
   ...redisCases,

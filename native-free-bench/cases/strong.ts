@@ -1,6 +1,8 @@
 /** What a strong bucket costs on three nodes, compared with an available one and with etcd. */
 import type { Case } from '../harness/case.ts'
+import { warmUpLimitsOf } from '../harness/warm-up.ts'
 import { httpGets, httpPuts } from '../load/http-requests.ts'
+import { inChild } from '../systems/child-process.ts'
 import { etcdGet, etcdPut, sunwise } from './cluster-get-put.ts'
 
 export const strongGet: Case = {
@@ -24,4 +26,14 @@ export const strongPut: Case = {
   estimatedSeconds: 80,
   sunwise: sunwise(httpPuts, 'strong'),
   baselines: [etcdPut(1.1)],
+}
+
+export const signUp: Case = {
+  name: 'sign-up',
+  title: 'Three nodes: sign-ups with a unique address',
+  setup: 'The transaction of the recipe, with all keys under one tag. One client has 64 calls in flight.',
+  unit: 'op/s',
+  estimatedSeconds: 60,
+  sunwise: (settings) => inChild('sunwise-client', 'signUps', { ...settings, warmUp: warmUpLimitsOf(settings) }),
+  baselines: [],
 }

@@ -18,12 +18,13 @@ import type { CaseResult, Medians } from '../harness/run-case.ts'
 import { pipelined, serverCpu, unpipelined } from '../systems/server-under-load.ts'
 import type { Row } from './questions.ts'
 
-/** The results that these tables and those of moving-data.ts need. */
+/** The results that these tables and those of moving-data.ts and sign-up.ts need. */
 export const sizingInputs: readonly Pick<Row, 'caseName' | 'against'>[] = [
   { caseName: mixRates.name, against: /Sunwise|etcd/ },
   { caseName: mixFiveNodes.name, against: /Sunwise/ },
   { caseName: mixLatency.name },
   { caseName: 'moving-data' },
+  { caseName: 'sign-up' },
 ]
 
 /** Cores to plan for each busy one, so that requests do not queue and a node can fail. */

@@ -1,11 +1,12 @@
 /** Sunwise servers, used through `sunwise/client`. */
 
+import { randomUUID } from 'node:crypto'
 import { createHistogram } from 'node:perf_hooks'
 import { setTimeout as delay } from 'node:timers/promises'
 import { connect } from '../harness/build.ts'
 import type { Measurement, System } from '../harness/case.ts'
-import type { WarmUpLimits } from '../harness/warm-up.ts'
-import { openLoop } from '../load/calls.ts'
+import { type WarmUpLimits, warmUpUntilLevel } from '../harness/warm-up.ts'
+import { openLoop, operationsPerSecond } from '../load/calls.ts'
 import { Dataset, keyText } from '../load/dataset.ts'
 import { httpGetsAndPuts } from '../load/http-requests.ts'
 import { type ClientLoad, clientUnderLoad } from './client-under-load.ts'
@@ -28,6 +29,34 @@ export function oneServer(options: ClientLoad): Promise<System> {
       options,
     )
   })
+}
+
+type SignUpOptions = { readonly directory: string; readonly roundMs: number; readonly warmUp: WarmUpLimits }
+
+/** Signs up new users as docs/recipes/unique-email.md does. */
+export async function signUps({ directory, roundMs, warmUp }: SignUpOptions): Promise<System> {
+  const cluster = await Cluster.found(directory)
+  const client = connect({ endpoints: cluster.origins })
+  const accounts = client.bucket('strong')
+  const signUp = (): Promise<void> => {
+    const id = randomUUID()
+    const [user, userKey, emailKey] = [
+      { name: 'Ada Lovelace', email: `${id}@example.com` },
+      `{accounts}:user:${id}`,
+      `{accounts}:email:${id}@example.com`,
+    ]
+    return accounts.transaction(async (tx) => {
+      if ((await tx.getMany([emailKey, userKey])).some(Boolean)) throw new Error(`The new user ${id} exists`)
+      tx.put(emailKey, id)
+      tx.put(userKey, user)
+    })
+  }
+  const rounds = operationsPerSecond({ roundMs: 4 * roundMs, inFlight: 64 }, signUp)
+  return {
+    ...rounds,
+    warmUp: () => warmUpUntilLevel(cluster.processes, async (durationMs) => rounds.work(durationMs), warmUp),
+    close: () => client.close().finally(() => cluster.processes.close()),
+  }
 }
 
 type ClusterOptions = {

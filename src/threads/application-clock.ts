@@ -26,6 +26,16 @@ export class ApplicationClock implements Clock {
     return (nowMs - this.#pausedMs) as MonotonicMs
   }
 
+  /** The sum of all pauses until the latest tick. */
+  get tickPausedMs(): number {
+    return this.#tickPausedMs
+  }
+
+  /** The time at which this clock will stand still, unless another tick comes first. */
+  get limitMs(): number {
+    return this.#tickMs + pauseMsMin - this.#tickPausedMs
+  }
+
   /** As of the latest call of `monotonicMs` or `tick`. */
   pausedMs(): number {
     return this.#pausedMs

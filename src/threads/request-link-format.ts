@@ -2,7 +2,7 @@
  * The frames of the kinds `request` and `cancel` (request-link.ts). The latter has no message.
  *
  *    0 u8 FrameKind   4 u32 id   8 u32 messageBytes
- *   12 i32 low bits of the monotonic send time in ms, which all threads of a process share
+ *   12 i32 low bits of the send time in ms, on the sender's monotonic clock
  *   16 the request (request-codec.ts). Its response frame has the response or the error
  */
 
@@ -14,10 +14,6 @@ const headBytes = 16
 
 export const linkFrameBytes = (message: Uint8Array): number => pad4(headBytes + message.length)
 export const linkSendTime = (i32: Int32Array, start: number): number => i32[(start >> 2) + 3]!
-
-export function delayLinkSendTime(i32: Int32Array, start: number, delayMs: number): void {
-  i32[(start >> 2) + 3]! += delayMs
-}
 
 export function decodeLinkMessage(u8: Uint8Array, i32: Int32Array, start: number): unknown {
   return decodeMessage(u8, start + headBytes, start + headBytes + i32[(start >> 2) + 2]!)

@@ -15,9 +15,10 @@
  * A **caller** is a thread number and a run number. The run changes when the thread restarts. The
  * new thread could otherwise mistake the response to an old request for the response to its own.
  *
- * The clock of an application's thread stands still while the application blocks it. Its requests
- * may wait in an unpublished part of a ring buffer meanwhile, so only their receiver can tell how
- * long that was. It moves each deadline to its own clock.
+ * The clock of an application's thread stands still while the application blocks it, or the
+ * process is paused. Its requests may wait in a ring buffer or in a shard meanwhile, and their
+ * receiver may resume first. So their deadlines stay on the sender's clock, which the receiver reads
+ * from the header of the ring buffer (`lagMsOf`).
  *
  * In each iteration the thread calls `drain`, flushes its shard and calls `publish`. It may sleep
  * only if `prepareSleep` returns true.
@@ -34,8 +35,8 @@ import { MutationKinds } from '../model/versions/mutation.ts'
 import { mutationCodeAt } from '../model/versions/mutation-codec.ts'
 import { firstMutationAt, isSingleRequest } from '../model/versions/strong/request-codec.ts'
 import { performance } from '../os/real-time.ts'
+import type { ApplicationClock } from './application-clock.ts'
 import type { Doorbell } from './doorbell.ts'
-import { delayLinkSendTime } from './request-link-format.ts'
 import { HeaderWord, headerOf, type RingRegion } from './ring/ring-buffer.ts'
 import { RingConsumer, type RingHandler, stopDrain } from './ring/ring-consumer.ts'
 import { RingProducer } from './ring/ring-producer.ts'
@@ -60,13 +61,6 @@ function isQuickRequest(u8: Uint8Array, i32: Int32Array, start: number): boolean
     isSingleRequest(u8, bodyStart, bodyBytes) &&
     mutationCodeAt(u8, firstMutationAt(bodyStart)) !== MutationKinds.commandSequence.code
   )
-}
-
-/** Moves the deadline of a request, if it has one. */
-function delayDeadline(u8: Uint8Array, i32: Int32Array, start: number, delayMs: number): void {
-  const kind = frameKindAt(u8, start)
-  if (kind <= FrameKind.list) frame.moveTo(u8, i32, start).deadline += delayMs
-  else if (kind === FrameKind.request) delayLinkSendTime(i32, start, delayMs)
 }
 
 /** The ring buffers between this thread and a peer, one for each direction. */
@@ -100,6 +94,7 @@ type Peer = {
   readonly caller: number
   readonly producer: RingProducer
   readonly outgoingHeader: Int32Array
+  readonly incomingHeader: Int32Array
   readonly consumer: RingConsumer
   readonly handle: RingHandler
   /** Whether `publish` has to publish to this peer. */
@@ -112,7 +107,7 @@ export class ThreadLinks implements Shards, Responses {
   readonly count: number
   readonly #bell: Doorbell
   readonly #isShardUp: (shard: number) => boolean
-  readonly #pausedMs: (() => number) | undefined
+  readonly #applicationClock: ApplicationClock | undefined
   readonly #peers: (Peer | undefined)[] = []
   readonly #list: Peer[] = []
   /** How many times each thread was connected. */
@@ -128,9 +123,13 @@ export class ThreadLinks implements Shards, Responses {
   /** Responses dropped because the caller was gone or its outbox was full. Their requests time out. */
   droppedResponses = 0
 
-  /** `pausedMs` is that of this thread's clock (env.ts). */
-  constructor(shards: number, bell: Doorbell, isShardUp: (shard: number) => boolean, pausedMs?: () => number) {
-    this.#pausedMs = pausedMs
+  constructor(
+    shards: number,
+    bell: Doorbell,
+    isShardUp: (shard: number) => boolean,
+    applicationClock?: ApplicationClock,
+  ) {
+    this.#applicationClock = applicationClock
     this.count = shards
     this.#bell = bell
     this.#isShardUp = isShardUp
@@ -152,11 +151,11 @@ export class ThreadLinks implements Shards, Responses {
     const run = this.#runs[thread] ?? 0
     this.#runs[thread] = run + 1
     const caller = thread | ((run & runMask) << threadBits)
-    const incomingHeader = headerOf(link.incoming)
     const peer: Peer = {
       thread,
       caller,
       outgoingHeader: headerOf(link.outgoing),
+      incomingHeader: headerOf(link.incoming),
       producer: new RingProducer(link.outgoing, {
         outboxBytesMax: ThreadLimits.ringOutboxBytesMax,
         messageBytesMax: ThreadLimits.ringMessageBytesMax,
@@ -164,8 +163,6 @@ export class ThreadLinks implements Shards, Responses {
       consumer: new RingConsumer(link.incoming, { messageBytesMax: ThreadLimits.ringMessageBytesMax }),
       handle: (u8, i32, start, bytes) => {
         const kind = frameKindAt(u8, start)
-        const pausedMs = incomingHeader[HeaderWord.pausedMs]!
-        if (pausedMs !== 0) delayDeadline(u8, i32, start, pausedMs)
         if (isResponseKind(kind)) this.#onResponse(u8, i32, start, thread)
         else if (kind === FrameKind.broadcast) this.onBroadcast(caller, u8, start, bytes)
         else this.#onCommand(caller, u8, i32, start, bytes)
@@ -182,6 +179,7 @@ export class ThreadLinks implements Shards, Responses {
     }
     this.#peers[thread] = peer
     this.#list.push(peer)
+    this.shareClock()
     if (link.port !== undefined) this.#bell.connect(thread as ThreadId, link.port)
   }
 
@@ -223,6 +221,24 @@ export class ThreadLinks implements Shards, Responses {
   /** Returns the bytes that wait for space in the ring buffer to a thread or a caller. */
   queueBytesOf(caller: number): number {
     return this.#peers[caller & threadMask]?.producer.outboxBytes ?? 0
+  }
+
+  /** Publishes the state of an application's clock. Call this after each of its ticks. */
+  shareClock(): void {
+    const clock = this.#applicationClock
+    if (clock === undefined) return
+    for (const { outgoingHeader } of this.#list) {
+      // In this order, a reader never combines the new limit with the old pauses. 0 would mean no limit.
+      Atomics.store(outgoingHeader, HeaderWord.pausedMs, clock.tickPausedMs)
+      Atomics.store(outgoingHeader, HeaderWord.clockLimitMs, clock.limitMs | 1)
+    }
+  }
+
+  lagMsOf(caller: number, nowMs: number): number {
+    const header = this.#peers[caller & threadMask]?.incomingHeader
+    if (header === undefined || header[HeaderWord.clockLimitMs] === 0) return 0
+    const beyondLimitMs = (nowMs - Atomics.load(header, HeaderWord.clockLimitMs)) | 0
+    return Math.max(beyondLimitMs, Atomics.load(header, HeaderWord.pausedMs))
   }
 
   /** Like `begin`, but takes a thread number. */
@@ -279,9 +295,6 @@ export class ThreadLinks implements Shards, Responses {
 
   #publishTo(peer: Peer): void {
     peer.unpublished = 0
-    // The atomic store that publishes the frames makes this word visible too.
-    const pausedMs = (this.#pausedMs?.() ?? 0) | 0
-    if (peer.outgoingHeader[HeaderWord.pausedMs] !== pausedMs) peer.outgoingHeader[HeaderWord.pausedMs] = pausedMs
     if (peer.producer.publish()) this.#bell.ring(peer.thread as ThreadId)
   }
 

@@ -114,7 +114,7 @@ export const bugs: readonly Bug[] = [
     name: 'reads a key in a transaction without checking its earlier reads',
     patch: {
       file: 'src/client/api/read-modify-write/transaction-attempt.ts',
-      find: '[...gets, ...checked.map(({ check }) => check)]',
+      find: '[...gets, ...checks]',
       replace: 'gets',
     },
     test: {

@@ -8,6 +8,7 @@ import type { StandardSchema, Store, StrongBucket, Transaction } from '../../src
 import { Limits } from '../../src/config.ts'
 import { ofAnyKind } from '../support/buckets.ts'
 import { rejectsWith } from '../support/errors.ts'
+import { outside } from '../support/outside.ts'
 
 const hourMs = 3_600_000
 const numberAt = async (tx: Transaction, key: string): Promise<number> => (await tx.get(key))?.json<number>() ?? 0
@@ -50,7 +51,7 @@ export function transactionSuite(name: string, open: () => Promise<Store>, tier 
   })
 
   transactionTest('runs again if a key that it read has changed, appeared or vanished', async (strong) => {
-    const changes = [
+    const changes: (() => Promise<unknown>)[] = [
       () => strong.put('{again}read', 1),
       () => strong.put('{again}read', 2),
       () => strong.delete('{again}read'),
@@ -60,7 +61,7 @@ export function transactionSuite(name: string, open: () => Promise<Store>, tier 
         await (index === 0 ? strong.delete('{again}read') : strong.put('{again}read', 1))
         const seen: number[] = []
         await strong.transaction(async (tx) => {
-          if (seen.push(await numberAt(tx, '{again}read')) === 1) await change()
+          if (seen.push(await numberAt(tx, '{again}read')) === 1) await outside(change)
           tx.put(target, `saw ${seen.at(-1)}`)
         })
         assert.deepEqual([seen.length, await contentsOf(strong, target)], [2, [`saw ${[1, 2, 0][index]}`]])
@@ -78,7 +79,7 @@ export function transactionSuite(name: string, open: () => Promise<Store>, tier 
       let runs = 0
       const result = strong.transaction(async (tx) => {
         const first = await numberAt(tx, '{sum}a')
-        if (++runs === 1) await move()
+        if (++runs === 1) await outside(move)
         const second = numberAt(tx, '{sum}b')
         const sum = first + (await (ending === 'catch' ? second.catch(() => 100) : second))
         if (ending === 'throw') throw sum
@@ -131,6 +132,88 @@ export function transactionSuite(name: string, open: () => Promise<Store>, tier 
       for (const key of many) tx.put(key, 1)
     })
     assert.deepEqual(new Set(await contentsOf(strong, ...many)), new Set([1]))
+  })
+
+  transactionTest('reads the keys of its earlier runs at once, so that it ends beside a writer', async (strong) => {
+    const keys = Array.from({ length: 12 }, (_, index) => `{long}${index}`)
+    let runs = 0
+    const sum = await strong.transaction(async (tx) => {
+      assert.ok(++runs <= keys.length, 'each run gets further')
+      let sum = 0
+      for (const [index, key] of keys.entries()) {
+        // Moves 1 from the first key to the last one before any second request. The first is then outdated.
+        if (index === 1) {
+          const operations = [keys[0]!, keys.at(-1)!].map((key, at) => ({
+            op: 'increment' as const,
+            key,
+            by: at || -1,
+          }))
+          await outside(() => strong.transaction([], operations))
+        }
+        sum += await numberAt(tx, key)
+      }
+      return sum
+    })
+    assert.deepEqual([sum, runs], [0, keys.length])
+  })
+
+  transactionTest('checks only the keys that its last run has asked for', async (strong) => {
+    let runs = 0
+    await strong.transaction(async (tx) => {
+      tx.put('{unused}copy', await numberAt(tx, '{unused}a'))
+      if (++runs === 1) await tx.get('{unused}b')
+      await outside(() => strong.increment('{unused}b'))
+    })
+    assert.equal(runs, 2)
+  })
+
+  transactionTest('applies min and max as increment() does', async (strong) => {
+    const [stock, sold] = ['{min}stock', '{min}sold']
+    type Steps = (tx: Transaction) => unknown
+    const results: [Steps, number | 'refused'][] = [
+      [(tx) => tx.increment(stock, -2, { min: 0 }), 0],
+      [(tx) => tx.increment(stock, -3, { min: 0 }), 'refused'],
+      [(tx) => tx.increment(stock, 1, { max: 2 }), 'refused'],
+      [(tx) => tx.increment(stock, 1, { min: 10 }), 3],
+      [(tx) => [tx.increment(stock, -3, { min: 0 }), tx.increment(stock, 5)], 'refused'],
+      [(tx) => [tx.increment(stock, 5), tx.increment(stock, -7, { min: 0 })], 0],
+      [(tx) => [tx.increment(stock, -1), tx.increment(stock, -2, { min: 0 })], 'refused'],
+      [(tx) => [tx.increment(stock, -3, { min: 0 }), tx.put(stock, 9)], 'refused'],
+      [(tx) => [tx.increment(stock, -3, { min: 0 }), tx.delete(stock)], 'refused'],
+    ]
+    for (const isRead of [false, true]) {
+      for (const [steps, result] of results) {
+        await strong.batch([stock, sold].map((key) => ({ op: 'put', key, value: 2 })))
+        const call = strong.transaction(async (tx) => {
+          if (isRead) await tx.get(stock)
+          tx.increment(sold)
+          steps(tx)
+        })
+        await (result === 'refused' ? rejectsWith(call, 'OUT_OF_BOUNDS', 'none', /\{min\}stock/) : call)
+        assert.deepEqual(await contentsOf(strong, stock, sold), result === 'refused' ? [2, 2] : [result, 3], `${steps}`)
+      }
+    }
+    const unbounded = strong.transaction((tx) => tx.increment(stock, -1, { min: undefined as never }))
+    await rejectsWith(unbounded, 'BAD_REQUEST', 'none', /min/)
+    // The first run would take more than there is, but its price is outdated.
+    await strong.put('{min}price', 100)
+    await strong.transaction(async (tx) => {
+      const price = await numberAt(tx, '{min}price')
+      if (price === 100) await outside(() => strong.put('{min}price', 1))
+      tx.increment(stock, -price, { min: 0 })
+    })
+    assert.deepEqual(await contentsOf(strong, stock), [1])
+  })
+
+  transactionTest('gives all keys with one time to live the same expiry', async (strong) => {
+    const keys = Array.from({ length: Limits.transactionOperationsMax }, (_, index) => `{together}${index}`)
+    // Only a commit during which the clock advances could differ.
+    for (let round = 0; round < 4; round++) {
+      await strong.transaction((tx) => {
+        for (const key of keys) tx.put(key, 1, { ttlMs: hourMs })
+      })
+      assert.equal(new Set((await strong.getMany(keys)).map((entry) => entry!.expiresAtMs)).size, 1)
+    }
   })
 
   transactionTest('keeps the expiry and the content type of a key that it has read', async (strong) => {
@@ -273,7 +356,7 @@ export function transactionSuite(name: string, open: () => Promise<Store>, tier 
     let [runs, otherRuns] = [0, 0]
     await strong.transaction(async (tx) => {
       await change(tx, '{apart}held')
-      if (++runs === 1) return void (await strong.put('{apart}held', 5))
+      if (++runs === 1) return void (await outside(() => strong.put('{apart}held', 5)))
       await times(20, (index) =>
         strong.transaction((other) => change(other, `{apart}${index}`).then(() => otherRuns++)),
       )
@@ -286,7 +369,7 @@ export function transactionSuite(name: string, open: () => Promise<Store>, tier 
     let increment: Promise<void> | undefined
     await strong.transaction(async (tx) => {
       tx.put('{report}copy', await numberAt(tx, '{report}count'))
-      increment = strong.transaction((other) => other.increment('{report}count'))
+      increment = outside(() => strong.transaction((other) => other.increment('{report}count')))
       await (++runs === 1 ? increment : strong.put('{report}delay', 1))
     })
     await increment

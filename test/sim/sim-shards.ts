@@ -113,6 +113,7 @@ export class SimShards {
       },
       commitResponse: (thread) => this.#commit(this.#link(shard + 1, thread, true)),
       queueBytesOf: () => 0,
+      lagMsOf: () => 0,
     }
   }
 

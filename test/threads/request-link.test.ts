@@ -24,6 +24,8 @@ class Fixture {
   isFull = false
   /** Time that a request waits in the ring buffer. */
   waitMs = 0
+  /** How far the sender's clock is behind. */
+  lagMs = 0
   readonly requested: { readonly request: NodeThreadRequest; readonly done: Callback<unknown> }[] = []
   readonly entries: { readonly entry: RequestFrame; readonly handler: Handler; readonly token: number }[] = []
   readonly member: NodeThread = {
@@ -46,7 +48,7 @@ class Fixture {
     }
     const commitResponse = (): void => this.#deliver((u8, i32, start) => this.link.receive(u8, i32, start))
     this.server = new RequestServer({
-      links: () => ({ beginResponse: begin, commitResponse }),
+      links: () => ({ beginResponse: begin, commitResponse, lagMsOf: () => this.lagMs }),
       clock: () => clock,
       member: this.member,
       explain: (error) => error,

@@ -46,18 +46,19 @@ export class Mutations {
 
   /**
    * Makes `into` the mutation for an operation, without stamp and context. Its operand is still the
-   * caller's memory.
+   * caller's memory. A time to live counts from `nowMs`, by default the present store time.
    */
   of(
     bucket: ResolvedBucket,
     operation: TransactOperation,
     into: Writable<Mutation> = bareMutation(operation.op),
+    nowMs?: number,
   ): Mutation {
     const { op, value = noBytes, options = noWriteOptions } = operation as WriteOperation
     into.kind = op
     into.operand = value
     into.contentType = options.contentType ?? ''
-    into.expiresAtMs = this.#expiryOf(options, bucket)
+    into.expiresAtMs = this.#expiryOf(options, bucket, nowMs)
     into.condition = conditionOf(options)
     return into
   }
@@ -123,10 +124,10 @@ export class Mutations {
   }
 
   /** Returns when a value that is written now expires, in store time. 0: never. */
-  #expiryOf({ expiresAtMs, ttlMs: ownTtlMs }: WriteRequestOptions, bucket: ResolvedBucket): number {
+  #expiryOf({ expiresAtMs, ttlMs: ownTtlMs }: WriteRequestOptions, bucket: ResolvedBucket, nowMs?: number): number {
     if (expiresAtMs !== undefined) return expiresAtMs + storeTimeOffsetMsOf(this.#options.clock)
     const ttlMs = ownTtlMs ?? bucket.ttlMs ?? Number.POSITIVE_INFINITY
-    return ttlMs === Number.POSITIVE_INFINITY ? 0 : this.#options.clock.epochMs() + Math.ceil(ttlMs)
+    return ttlMs === Number.POSITIVE_INFINITY ? 0 : (nowMs ?? this.#options.clock.epochMs()) + Math.ceil(ttlMs)
   }
 }
 

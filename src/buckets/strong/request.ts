@@ -261,9 +261,14 @@ export class StrongRequests implements BucketRequests {
   ): void {
     const problem = checkTransaction(bucket, requested, options)
     if (problem !== undefined) return done(problem, undefined)
-    const { mutations, responses } = this.#parts
+    const { clock, mutations, responses } = this.#parts
     const kinds = requested.map(({ op }) => op)
-    const operations = requested.map((each) => ({ key: each.key, mutation: mutations.of(bucket, each) }))
+    // With one time for all, a record and its index entries expire together.
+    const nowMs = clock.epochMs()
+    const operations = requested.map((each) => ({
+      key: each.key,
+      mutation: mutations.of(bucket, each, undefined, nowMs),
+    }))
     const writer = writerOf(this.#parts, options, operations, requested)
     this.#take<TransactionResponse>((results, confirmation) => {
       const resultOf = (op: TransactOperation['op'], index: number): TransactOperationResult => {

@@ -214,9 +214,9 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
    * and its content type if that fits the new value, unless `options` has others.
    *
    * `next` can run several times, and only the result of its last run is written. If it throws, the
-   * update rejects with that error and changes nothing. The updates of one store on one key run one
-   * after another, so `next` must not wait for another of them. If other writers come
-   * first until the time limit, the update fails with PRECONDITION_FAILED and changes nothing.
+   * update rejects with that error and changes nothing. The updates of one store on one key run
+   * one after another, but the others pass a function that takes over a second. If other writers
+   * come first until the time limit, the update fails with PRECONDITION_FAILED and changes nothing.
    *
    * ```ts
    * await strong.update<number>('stock', (left = 0) => {
@@ -226,6 +226,7 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
    * ```
    *
    * @throws NEEDS_STRONG_BUCKET in any other kind of bucket
+   * @throws BAD_REQUEST if `next` writes the key with another call of this store
    */
   update<Old extends Content = Content>(
     key: Key,
@@ -257,6 +258,7 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
    *
    * @returns the resulting entry
    * @throws NEEDS_STRONG_BUCKET in a merging bucket
+   * @throws BAD_REQUEST if `next` writes the key with another call of this store
    */
   resolve<Old extends Content = Content>(
     key: Key,
@@ -298,9 +300,9 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
    * should have no other effects. If it throws, the call rejects with that error and changes nothing.
    * The same goes for an error of a method of `transaction`, even if the function catches it.
    *
-   * Calls of one store that change the same key take turns, so the function must not wait for
-   * another of them. The time limit covers all runs. If other writers come first until it ends, the
-   * call fails with PRECONDITION_FAILED and changes nothing.
+   * Calls of one store that change the same key take turns, but the others pass a function that
+   * takes over a second. The time limit covers all runs. If other writers come first until it ends,
+   * the call fails with PRECONDITION_FAILED and changes nothing.
    *
    * ```ts
    * await bank.transaction(async (tx) => {
@@ -315,7 +317,8 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
    * @throws CROSS_SLOT if two keys have different tags
    * @throws REQUEST_TOO_LARGE if it uses more than 256 keys, or writes more than 4 MiB
    * @throws RESPONSE_LIMIT if the values that it reads at once exceed 8 MiB
-   * @throws BAD_REQUEST if the function returns before its reads have ended
+   * @throws BAD_REQUEST if the function returns before its work with `transaction` has ended, or
+   *   writes a key that it has read with another call of this store
    */
   transaction<Result>(
     decide: (transaction: Transaction<Content, Input>) => Result,
@@ -386,7 +389,8 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
 
 /**
  * What the function of `Bucket.transaction` reads and writes with. Writes return nothing, because
- * they are sent when the function has returned. After that, every method fails with BAD_REQUEST.
+ * they are sent when the function has returned. Using a method after that fails the call with
+ * BAD_REQUEST, whose outcome is `unknown` if the other writes were sent already.
  * There is no `list`, because the commit could not check that no key was added.
  */
 export interface Transaction<Content = unknown, Input = InputOf<Content>> {
@@ -414,9 +418,10 @@ export interface Transaction<Content = unknown, Input = InputOf<Content>> {
 
   /**
    * Adds the safe integer `by` (default 1) to a key, like `Bucket.increment`. Transactions that
-   * increment a key without reading it do not conflict over it.
+   * increment a key without reading it do not conflict over it. If the total would pass `min` or
+   * `max`, the whole transaction fails with OUT_OF_BOUNDS.
    */
-  increment(key: Key, by?: number, options?: ExpiryOptions): void
+  increment(key: Key, by?: number, options?: TransactionIncrementOptions): void
 }
 
 /** A bucket that keeps siblings or the last write, such as `default`. */
@@ -541,7 +546,7 @@ export type CallOptions = {
    * Time limit of the call in milliseconds, including its wait behind other calls. It must be above
    * 0 and at most 600,000, or the call fails with BAD_TIMEOUT. If neither the call nor the client
    * sets one, a call may wait up to two minutes in a queue that advances, and then has 5,000 ms.
-   * That default does not count the time in which the application blocks its thread.
+   * That default does not count the time in which the application blocks its thread or is paused.
    */
   readonly timeoutMs?: number | undefined
   /**
@@ -651,6 +656,9 @@ export type IncrementOptions = TouchOptions &
     /** A safe integer. An increment that would raise the total above it fails with OUT_OF_BOUNDS. */
     readonly max?: number
   }
+
+/** The options of `Transaction.increment`. @interface */
+export type TransactionIncrementOptions = ExpiryOptions & Pick<IncrementOptions, 'min' | 'max'>
 
 /**
  * The changes of an `edit`. A set takes `add` and `remove`, and a map takes `set`, `increment` and

@@ -117,12 +117,13 @@ export class Lists {
   receive(thread: number, u8: Uint8Array, i32: Int32Array, start: number): void {
     const { sole, ...request } = decodeList(frame.moveTo(u8, i32, start))!
     const nowMs = this.#options.monotonicMs()
+    const leftMs = frame.deadlineMs(nowMs) + this.#options.responses.lagMsOf(thread, nowMs) - nowMs
     this.#pendingCount++
     this.#queue.push({
       ...request,
       thread,
       requestId: frame.id,
-      softDeadlineMs: nowMs + (frame.deadlineMs(nowMs) - nowMs) / 4,
+      softDeadlineMs: nowMs + leftMs / 4,
       wholePartitions: sole?.wholePartitions === true,
       isMerged: sole === undefined,
       fetched: undefined,

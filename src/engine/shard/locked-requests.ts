@@ -6,7 +6,7 @@ import { pad4 } from '../../base/bytes.ts'
 import { slotLockAt } from '../../model/versions/strong/request-codec.ts'
 import { SlotLocks, slotLockKeyOf } from '../../model/versions/strong/slot-locks.ts'
 import { RequestFrame } from '../frames/request-frame.ts'
-import type { ShardClock } from './shard-responses.ts'
+import type { Responses, ShardClock } from './shard-responses.ts'
 import { copyOfFrame, type WaitingCommand } from './waiting-commands.ts'
 
 /**
@@ -19,13 +19,15 @@ export const shardLockWaitBytesMax = 4 * 1024 * 1024
 
 export class LockedRequests {
   readonly #clock: ShardClock
+  readonly #responses: Responses
   readonly #slotLocks = new SlotLocks<WaitingCommand>()
   readonly #frame = new RequestFrame()
   #bytes = 0
   /** The earliest deadline of the requests beyond `shardLockWaitBytesMax`. */
   #excessDeadlineMs = Infinity
 
-  constructor(clock: ShardClock) {
+  constructor(clock: ShardClock, responses: Responses) {
+    this.#responses = responses
     this.#clock = clock
   }
 
@@ -46,7 +48,7 @@ export class LockedRequests {
     const key = slotLockKeyOf(frame.bucketId, frame.slot)
     const nowMs = this.#clock.monotonicMs()
     if (this.#slotLocks.admits(key, slotLock, nowMs)) return 'runs'
-    const deadlineMs = frame.deadlineMs(nowMs)
+    const deadlineMs = frame.deadlineMs(nowMs) + this.#responses.lagMsOf(thread, nowMs)
     if (this.#bytes < shardLockWaitBytesMax) this.#excessDeadlineMs = Infinity
     else if (this.#excessDeadlineMs <= nowMs) return 'full'
     else this.#excessDeadlineMs = Math.min(this.#excessDeadlineMs, deadlineMs)

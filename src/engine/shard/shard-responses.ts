@@ -35,6 +35,8 @@ export type Responses = {
   commitResponse(thread: number): void
   /** Returns the bytes that wait in the queue to a thread. */
   queueBytesOf(thread: number): number
+  /** Returns how far the clock of a thread's deadlines is behind `nowMs`. See `pausedMs` in env.ts. */
+  lagMsOf(thread: number, nowMs: number): number
 }
 
 /** Sends a notification to a thread, or drops it (engine/notifications/publisher.ts). */

@@ -61,6 +61,7 @@ export class Shard {
   readonly store: ShardStore
   readonly #events: ShardEvents
   readonly #clock: ShardClock
+  readonly #responses: Responses
   readonly #control: Int32Array
   readonly #lists: Lists
   readonly #partitions: PartitionCommands
@@ -85,6 +86,7 @@ export class Shard {
 
   constructor(options: ShardOptions, clock: ShardClock, responses: Responses, events: ShardEvents) {
     this.#clock = clock
+    this.#responses = responses
     this.#events = events
     this.#control = new Int32Array((options.memory satisfies ShardMemory).control)
     this.store = new ShardStore(options, {
@@ -122,7 +124,7 @@ export class Shard {
       unsentBytesOf: (thread) => this.#results.unsentBytesOf(thread),
       run: ({ thread, u8, i32 }) => this.#run(thread, u8, i32, 0, u8.length),
     })
-    this.#locked = new LockedRequests(clock)
+    this.#locked = new LockedRequests(clock, responses)
     this.#lists = new Lists({
       store: this.store,
       monotonicMs: () => clock.monotonicMs(),
@@ -377,7 +379,9 @@ export class Shard {
     if (this.#control[ControlWord.needsNewActor] === 1) return 'needsActor'
     // A frame has only the low 32 bits of its deadline. `| 0` keeps the difference right when they
     // wrap around.
-    if (((deadline - this.writer.time.monotonicMs()) | 0) < 0) {
+    const nowMs = this.writer.time.monotonicMs()
+    const lateMs = (nowMs - deadline) | 0
+    if (lateMs > 0 && lateMs > this.#responses.lagMsOf(this.writer.thread, nowMs)) {
       // The write waited in a ring buffer or for space until its deadline passed. Its client may
       // have written the key again since, and this old write must not replace the newer one.
       return new SunwiseError('TIMEOUT', 'The deadline passed before the write started', { outcome: 'none' })

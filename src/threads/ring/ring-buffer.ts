@@ -9,6 +9,7 @@
  *          384  i32 consumer sleeps   1: ring its bell after publishing            cleared by both
  *          512  i32 producer waits    1: ring its bell when half the ring is free  cleared by both
  *          640  i32 paused ms         how far the producer's clock is behind       by the producer
+ *          644  i32 clock limit ms    where that clock stands still; 0: never       by the producer
  *         1024  data, capacityBytes: a power of two
  *
  * Each index has 128 bytes of its own, which is a pair of cache lines, because the prefetcher
@@ -68,6 +69,7 @@ export const HeaderWord = {
   consumerSleeps: 96,
   producerWaits: 128,
   pausedMs: 160,
+  clockLimitMs: 161,
 } as const
 
 /** See the first word in the drawing of a frame. */

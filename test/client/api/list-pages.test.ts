@@ -6,6 +6,7 @@ import { KeySpace } from '../../../src/client/adapters/key-space.ts'
 import { StoreQueues } from '../../../src/client/api/back-pressure/store-queues.ts'
 import { awakeClock, type RequestLimits } from '../../../src/client/api/back-pressure/time-limit.ts'
 import { StoreBucket, type StoreState } from '../../../src/client/api/bucket.ts'
+import { Updates } from '../../../src/client/api/read-modify-write/updates.ts'
 import type { PageRequest } from '../../../src/client/api/transport.ts'
 import { performance } from '../../../src/os/real-time.ts'
 import { toBytes } from '../../support/bytes.ts'
@@ -32,7 +33,11 @@ function bucketWith(t: TestContext, pages: string) {
       return operations.map(() => ({ op: 'delete', response: { existed: true } }))
     },
   }
-  const store = { transportOf: () => transport, queues: new StoreQueues() } as unknown as StoreState
+  const store = {
+    transportOf: () => transport,
+    queues: new StoreQueues(),
+    updates: new Updates(),
+  } as unknown as StoreState
   return { bucket: new StoreBucket(store, 'default'), seen }
 }
 

@@ -10,6 +10,7 @@ import { conditionsSuite } from '../../conformance/conditions-suite.ts'
 import { idempotencySuite } from '../../conformance/idempotency-suite.ts'
 import { manyKeysSuite } from '../../conformance/many-keys-suite.ts'
 import { mergingSuite } from '../../conformance/merging-suite.ts'
+import { mistakesSuite } from '../../conformance/mistakes-suite.ts'
 import { closedStoreSuite, storeSuite } from '../../conformance/store-suite.ts'
 import { strongSuite } from '../../conformance/strong-suite.ts'
 import { transactionSuite } from '../../conformance/transaction-suite.ts'
@@ -53,6 +54,8 @@ updateSuite('open()', async () => embedded)
 updateSuite('connect()', async () => client)
 transactionSuite('open()', async () => embedded)
 transactionSuite('connect()', async () => client)
+mistakesSuite('open()', () => embedded)
+mistakesSuite('connect()', () => client)
 typedSuite('open()', () => embedded)
 typedSuite('connect()', () => client)
 manyKeysSuite('open()', () => embedded)

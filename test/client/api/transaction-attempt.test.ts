@@ -1,11 +1,19 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
+import { Prefetcher } from '../../../src/client/api/read-modify-write/prefetcher.ts'
+import type { RetriedCall } from '../../../src/client/api/read-modify-write/retried-call.ts'
 import { TransactionAttempt } from '../../../src/client/api/read-modify-write/transaction-attempt.ts'
 
 test('A commit has succeeded if its repeat finds that the first response was too large to store', async () => {
   const commitWith = async (error: SunwiseError): Promise<void> => {
-    const attempt = new TransactionAttempt({ schema: undefined, options: {}, send: () => Promise.reject(error) })
+    const attempt = new TransactionAttempt({
+      call: {} as RetriedCall,
+      prefetcher: new Prefetcher(),
+      schema: undefined,
+      options: {},
+      send: () => Promise.reject(error),
+    })
     await attempt.run((tx) => tx.put('a', 1))
     await attempt.commit()
   }

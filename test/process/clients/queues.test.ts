@@ -1,8 +1,10 @@
 /** A call fails only for a reason of its own: with real nodes, through the client and in an embedded store. */
 import assert from 'node:assert/strict'
+import { execFile } from 'node:child_process'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { promisify } from 'node:util'
 import { bucketOf } from '../../../src/client/adapters/key-space.ts'
 import { acquireLock } from '../../../src/client/adapters/lock.ts'
 import { connect } from '../../../src/client/connect.ts'
@@ -149,6 +151,31 @@ test('Calls succeed after the application has blocked its thread for longer than
       assert.equal(await strong.get('explicit'), undefined)
     })
   }
+})
+
+test('Calls of an embedded store succeed after its process was paused for longer than their default limit (slow)', async () => {
+  const library = JSON.stringify(import.meta.resolve('../../../src/index.ts'))
+  // The requests are in the ring buffer when the process stops, and the shard may resume first.
+  const script = `
+    import { open } from ${library}
+    await using store = await open({ temporary: true, shards: 1 })
+    const strong = store.bucket('strong')
+    const calls = Array.from({ length: 999 }, (_, index) => [
+      () => strong.update('k' + index, () => 1),
+      () => strong.transaction(async (tx) => tx.put('k' + index, String(await tx.get('k' + index)))),
+      () => store.put('k' + index, 1),
+    ][index % 3]())
+    await calls[0]
+    calls.push(...Array.from({ length: 200 }, (_, index) => store.bucket('strong').put('late' + index, 1, { w: 'quorum' })))
+    await undefined
+    process.stdout.write('pausing ')
+    process.kill(process.pid, 'SIGSTOP')
+    await Promise.all(calls)`
+  const running = promisify(execFile)(process.execPath, ['--input-type=module', '-e', script])
+  running.child.stdout!.once('data', () =>
+    setTimeout(() => running.child.kill('SIGCONT'), Limits.timeoutMsDefault + 500),
+  )
+  assert.deepEqual({ ...(await running) }, { stdout: 'pausing ', stderr: '' })
 })
 
 test('A write that has timed out while the application blocked its thread replaces no later write (slow)', async () => {

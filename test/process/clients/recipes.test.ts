@@ -361,10 +361,30 @@ const checks: Readonly<Record<string, RecipeCheck>> = {
     await Promise.all([resumeAll(), atOnce(applications, 30, (each, index) => send(each, '/logout', ids[index]))])
     assert.deepEqual(new Set(await resumeAll()), new Set(['nobody']))
   },
-  'unique-email.md': async (applications) => {
+  'unique-across-partitions.md': async (applications) => {
     await checkEmailRaces(applications)
     for (const isChange of [false, true]) await checkEmailCrashes(applications, isChange)
     await checkEmailTakeover(applications)
+  },
+  'unique-email.md': async (applications) => {
+    const accounts = bucketOf(applications[0]!, 'accounts')
+    const race = async (email: string): Promise<string> => {
+      const saved = await atOnce(applications, 60, (each, index) =>
+        each['saveUser']!(`u${index}`, { name: 'Ada', email }),
+      )
+      assert.equal(saved.filter(Boolean).length, 1)
+      const ownerId = `u${saved.indexOf(true)}`
+      for (const each of applications) assert.equal(await each['userIdByEmail']!(email.toUpperCase()), ownerId)
+      return ownerId
+    }
+    await atOnce(applications, 60, (each, index) => each['saveUser']!(`u${index}`, { email: `own${index}@x.org` }))
+    const ownerId = await race('one@x.org')
+    assert.equal(await applications[1]!['saveUser']!(ownerId, { name: 'Grace', email: 'One@x.org' }), true)
+    await atOnce(applications, 3, (each) => each['deleteUser']!(ownerId))
+    await race('one@x.org')
+    const countOf = async (kind: string) =>
+      (await Array.fromAsync(accounts.list({ prefix: `{accounts}:${kind}:` }))).length
+    assert.equal(await countOf('email'), await countOf('user'))
   },
 }
 
@@ -485,7 +505,7 @@ test('The recipes work with concurrent calls on three nodes (nightly)', async (t
     assert.deepEqual([entry.json(), entry.expiresAtMs], [3, expiresAtMs])
   })
 
-  const parts = ['unique-email.md', 'feed.md', 'metering.md', 'large-set.md'].map((name) => programOf(name))
+  const parts = ['unique-across-partitions.md', 'feed.md', 'metering.md', 'large-set.md'].map((name) => programOf(name))
   const combined = await loadAtEachNode(
     'combined',
     [...parts, programOf('../guides/model-your-data.md', 'js')].join('\n'),

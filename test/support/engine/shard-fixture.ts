@@ -186,6 +186,7 @@ export class ShardFixture {
               return { u8: frame.u8, i32: frame.i32, start: 0 }
             },
             queueBytesOf: () => this.undeliveredBytes,
+            lagMsOf: () => 0,
             commitResponse: (thread) => {
               assert.equal(this.#responseReserved?.thread, thread)
               this.#responses.push(this.#responseReserved!)

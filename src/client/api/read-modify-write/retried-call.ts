@@ -1,9 +1,14 @@
 /**
  * One call of `update`, `resolve` or a transaction that is a function. The call ends at its own time
  * limit or signal, even while it waits for other calls.
+ *
+ * A default limit starts again whenever the store shows progress, for example when the queue of the
+ * call advances. That must not help a slow function, so the **function time** has a limit of its
+ * own. It counts while the function awaits anything but the reads of its transaction.
  */
 
 import { type ErrorCode, SunwiseError } from '../../../base/errors.ts'
+import { Limits } from '../../../config.ts'
 import { clearTimeout, setTimeout } from '../../../os/real-time.ts'
 import { addAbortListener, removeAbortListener } from '../abort-listeners.ts'
 import { awakeNow, deadlineOf, limitOf, nowFor, onDeadline, type RequestLimits } from '../back-pressure/time-limit.ts'
@@ -35,10 +40,11 @@ export function checkLimits({ timeoutMs, signal }: CallLimits): void {
   throw new SunwiseError('ABORTED', 'The caller aborted the call', { outcome: 'none', cause: signal.reason })
 }
 
-const advice = 'Try again, and check that its function does not change its keys with other calls'
-
 /** The result of `RetriedCall.waitFor` if the work has not ended in time. */
 export const unfinished = Symbol('unfinished')
+
+/** A function keeps its turn for at least this long. The default limit of the calls behind it is five times that. */
+export const turnMsMin = 1000
 
 export class RetriedCall<Result = unknown> {
   /** The result for the caller. */
@@ -48,11 +54,19 @@ export class RetriedCall<Result = unknown> {
   conflicts = 0
   /** Whether the call has sent a write that may apply, or has applied. */
   #mayHaveWritten = false
+  /** The function time for which a run may keep other calls waiting (retry-loop.ts). */
+  turnMs = turnMsMin
+  /** The function time until `#functionSinceMs`. */
+  #functionMs = 0
+  /** Defined while the function time counts. */
+  #functionSinceMs: number | undefined
+  #runs = 0
+  #requests = 0
   readonly #limits: CallLimits
-  readonly #owner: CallOwner
+  #owner: CallOwner
   readonly #key: Key | undefined
   readonly #resolvers = Promise.withResolvers<unknown>()
-  readonly #addedAtMs = awakeNow()
+  #restartedAtMs = awakeNow()
   readonly #stopTimer: () => void
 
   /** `key` is for error messages. A transaction has none. */
@@ -71,8 +85,48 @@ export class RetriedCall<Result = unknown> {
   /** The time until the call times out. */
   get leftMs(): number {
     const { calledAtMs, timeoutMs, isUrgent } = this.#limits
-    const advancedAtMs = isUrgent ? 0 : Math.max(this.#addedAtMs, this.#owner.advancedAtMs)
-    return deadlineOf(calledAtMs, timeoutMs, advancedAtMs) - nowFor(timeoutMs)
+    const advancedAtMs = isUrgent ? 0 : Math.max(this.#restartedAtMs, this.#owner.advancedAtMs)
+    const leftMs = deadlineOf(calledAtMs, timeoutMs, advancedAtMs) - nowFor(timeoutMs)
+    return timeoutMs === undefined ? Math.min(leftMs, Limits.timeoutMsDefault - this.functionMs) : leftMs
+  }
+
+  get functionMs(): number {
+    return this.#functionMs + (this.#functionSinceMs === undefined ? 0 : awakeNow() - this.#functionSinceMs)
+  }
+
+  /** Whether the function time counts now. */
+  get isInFunction(): boolean {
+    return this.#functionSinceMs !== undefined
+  }
+
+  /** Counts the function time while `run` lasts. */
+  withFunctionTime<Value>(run: () => Promise<Value>): Promise<Value> {
+    this.#count(1, 0)
+    return run().finally(() => this.#count(-1, 0))
+  }
+
+  /** Stops the function time while a request of the call lasts. */
+  async withoutFunctionTime<Value>(request: () => Promise<Value>): Promise<Value> {
+    this.#count(0, 1)
+    try {
+      return await request()
+    } finally {
+      this.#count(0, -1)
+    }
+  }
+
+  #count(runs: number, requests: number): void {
+    this.#functionMs = this.functionMs
+    this.#runs += runs
+    this.#requests += requests
+    this.#functionSinceMs = this.#runs > 0 && this.#requests === 0 ? awakeNow() : undefined
+  }
+
+  /** Gives the call its whole default limit again, after a run that was wasted because it lacked the turn. */
+  restart(owner = this.#owner): void {
+    this.#owner = owner
+    this.#restartedAtMs = awakeNow()
+    this.#functionMs = 0
   }
 
   /** Returns the time limit and the signal for a request of this call. */
@@ -125,16 +179,34 @@ export class RetriedCall<Result = unknown> {
   timeOut(): void {
     if (this.#mayHaveWritten)
       this.#fail('TIMEOUT', 'its write got no response in time. Read the key before you repeat it')
-    else if (this.conflicts === 0) this.#fail('TIMEOUT', `the time ran out before its write. ${advice}`)
-    else this.#fail('PRECONDITION_FAILED', `other writers came first until the time ran out. ${advice}`)
+    else if (this.conflicts > 0) {
+      const advice = 'Try again, and check that its function does not change its keys through another client'
+      this.#fail('PRECONDITION_FAILED', `other writers came first until the time ran out. ${advice}`)
+    } else if (this.isInFunction)
+      this.#fail('TIMEOUT', 'its function was still running when the time ran out. Make it faster, or raise timeoutMs')
+    else this.#fail('TIMEOUT', 'the time ran out before its write. Try again, or raise timeoutMs')
   }
 
-  readonly #abort = (): void => this.#fail('ABORTED', 'the caller aborted it', this.#limits.signal!.reason)
+  /** Fails the call because its function writes a key that it has read. Returns the error for that write. */
+  refuseOwnWrite(key: Key): SunwiseError {
+    const advice = this.#key === undefined ? 'Write the key through the transaction' : 'Return the new value instead'
+    const mistake = `its function has read ${quotedKey(key)}, and then tried to write it with a separate call`
+    return this.failByMistake(`${mistake}, which would conflict with its own result. ${advice}`)
+  }
 
-  #fail(code: ErrorCode, reason: string, cause?: unknown): void {
+  /** Fails the call for a mistake of its function, which may be found after the commit has left. */
+  failByMistake(reason: string): SunwiseError {
+    return this.#fail('BAD_REQUEST', this.#mayHaveWritten ? `${reason}. Its other writes may have applied` : reason)
+  }
+
+  readonly #abort = (): void => void this.#fail('ABORTED', 'the caller aborted it', this.#limits.signal!.reason)
+
+  #fail(code: ErrorCode, reason: string, cause?: unknown): SunwiseError {
     const subject = this.#key === undefined ? 'transaction' : `change of the key ${quotedKey(this.#key)}`
     const outcome = this.#mayHaveWritten ? 'unknown' : 'none'
-    this.reject(new SunwiseError(code, `The ${subject} failed: ${reason}`, { outcome, cause }))
+    const error = new SunwiseError(code, `The ${subject} failed: ${reason}`, { outcome, cause })
+    this.reject(error)
+    return error
   }
 
   #settle(): void {

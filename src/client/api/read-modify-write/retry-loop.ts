@@ -6,6 +6,10 @@
  * Calls of this store that compete for a key take turns (turns.ts). A conflict within a turn comes
  * from a writer that cannot be asked to wait, such as another process, so a random pause follows.
  *
+ * A slow function loses its turn. Suppose one awaits a web service for six seconds, or for ever.
+ * After a second, the calls behind it pass. If it ends at all, it runs again, and may then keep the
+ * turn for twice as long as it has needed. Otherwise a stream of fast calls would starve it.
+ *
  * A call is never attempted again after a write that may have applied.
  */
 import { backoffDelay } from '../../../base/backoff.ts'
@@ -15,7 +19,7 @@ import { awakeNow } from '../back-pressure/time-limit.ts'
 import type { CallOptions } from '../store.ts'
 import type { OwnKey } from '../to-bytes.ts'
 import type { OperationOrCheck } from '../transport.ts'
-import type { CallOwner, RetriedCall } from './retried-call.ts'
+import { type CallOwner, type RetriedCall, turnMsMin, unfinished } from './retried-call.ts'
 import type { KeyTurn } from './turns.ts'
 
 /** The pause after a conflict is at most a multiple of the attempt's duration, within these bounds. */
@@ -36,6 +40,8 @@ export type Attempts = {
   readonly keys: readonly OwnKey[]
   /** Makes one attempt, and returns the calls that had a conflict. @throws the error of the oldest call */
   attempt(): Promise<readonly RetriedCall[]>
+  /** Whether the latest attempt has come further than all before it, so that the next needs no pause. */
+  hasAdvanced?(): boolean
   /** Runs as soon as no call is left. */
   onEnd?(): void
 }
@@ -46,6 +52,8 @@ export class RetryLoop<Call extends RetriedCall> implements CallOwner {
   readonly turn: KeyTurn
   #advancedAtMs = 0
   #isDeferred = false
+  /** Whether the present attempt has had the turn since it began. */
+  #isInTurn = false
 
   constructor(turn: KeyTurn) {
     this.turn = turn
@@ -79,8 +87,34 @@ export class RetryLoop<Call extends RetriedCall> implements CallOwner {
 
   /** Ends at once if the turn has come. A default limit does not count this wait while other turns advance. */
   async waitForTurn(): Promise<void> {
+    if (this.turn.wait === undefined) return
     await this.turn.wait
     this.#advancedAtMs = Math.max(this.#advancedAtMs, this.turn.advancedAtMs)
+  }
+
+  /**
+   * Waits for a run of the function of `call`, or until the call ends. If the function is too slow
+   * for the calls behind it, releases the turn and calls `onLoss`. Those calls do not count the
+   * wait until then towards a default limit, because that measures the store.
+   */
+  waitForFunction<Value>(call: Call, run: Promise<Value>, onLoss?: () => void): Promise<Value | typeof unfinished> {
+    return call.withFunctionTime(async () => {
+      if (!this.#isInTurn) return await call.waitFor(run)
+      const beganMs = call.functionMs
+      for (;;) {
+        const result = await call.waitFor(run, awakeNow() + turnMsMin / 4)
+        if (result !== unfinished || call.isSettled) return result
+        if (!call.isInFunction) continue
+        this.recordProgress()
+        if (call.functionMs - beganMs >= call.turnMs && (this.calls.size > 1 || this.turn.isAwaited)) break
+      }
+      this.#isInTurn = false
+      this.turn.leave()
+      onLoss?.()
+      const result = await call.waitFor(run)
+      call.turnMs = 2 * (call.functionMs - beganMs)
+      return result
+    })
   }
 
   /** Runs `send` when the window of writes allows it. A default limit does not count that wait. */
@@ -104,12 +138,13 @@ export class RetryLoop<Call extends RetriedCall> implements CallOwner {
 
   async #attempt(attempts: Attempts): Promise<void> {
     const oldest = this.calls.values().next().value!
-    const isInTurn = this.turn.hasKeys
+    this.#isInTurn = this.turn.hasKeys
     const beganMs = awakeNow()
     try {
       const losers = await attempts.attempt()
       if (losers.length === 0) return this.turn.leave()
-      if (!isInTurn || this.turn.wait !== undefined) return
+      if (!this.#isInTurn || this.turn.wait !== undefined) return oldest.restart()
+      if (attempts.hasAdvanced?.() === true) return
       for (const call of losers) call.conflicts++
       if (oldest.conflicts <= conflictsMin) this.recordProgress()
       await pause(oldest, awakeNow() - beganMs)

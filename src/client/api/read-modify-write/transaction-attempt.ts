@@ -9,25 +9,43 @@
  *
  * The first error of any method fails the attempt, even if the function catches it. Otherwise the
  * other writes would be committed without the refused one.
+ *
+ * Suppose the function forgets to await `move(tx, b, 30)`, which then writes after the function has
+ * returned. To commit the other writes would lose the 30. So the commit waits for the next iteration
+ * of the event loop, by which all work has ended that awaits only resolved promises. Any use of the
+ * transaction after the return fails the whole call.
  */
 import { isSameBytes } from '../../../base/bytes.ts'
 import { SunwiseError } from '../../../base/errors.ts'
 import { Limits } from '../../../config.ts'
 import { tagOrKeyOf } from '../../../model/slots.ts'
+import { setImmediate } from '../../../os/real-time.ts'
 import { keyToBytes, quotedKey } from '../key-bytes.ts'
 import { andThen, isPromise, type MaybePromise } from '../maybe-async.ts'
-import { checkInteger } from '../operations.ts'
+import { operandOf } from '../operations.ts'
 import { optionsOf } from '../option-checks.ts'
 import { type FoundValues, ValueResult } from '../results.ts'
-import type { CallOptions, ExpiryOptions, Key, StoredValue, Transaction, Value, ValueOptions } from '../store.ts'
+import type {
+  CallOptions,
+  Key,
+  StoredValue,
+  Transaction,
+  TransactionIncrementOptions,
+  Value,
+  ValueOptions,
+} from '../store.ts'
 import { type OwnKey, ownKeyOf } from '../to-bytes.ts'
-import { type Committed, noOptions, type OperationOrCheck, StoreOperation } from '../transport.ts'
+import { type Committed, noOptions, type OperationOrCheck, StoreOperation, unchanged } from '../transport.ts'
 import type { ValueSchema } from '../value-schema.ts'
+import type { NamedKey, Prefetcher } from './prefetcher.ts'
+import type { RetriedCall } from './retried-call.ts'
 import { isConflict } from './retry-loop.ts'
 import { TransactionKey } from './transaction-key.ts'
 import { idOfKey } from './turns.ts'
 
 export type AttemptContext = {
+  readonly call: RetriedCall
+  readonly prefetcher: Prefetcher
   readonly schema: ValueSchema | undefined
   /** The limits of each check by the schema. */
   readonly options: CallOptions
@@ -44,8 +62,11 @@ export class TransactionAttempt {
   readonly #unread: TransactionKey[] = []
   #latestRead: Promise<void> = Promise.resolve()
   #openReads = 0
+  /** Number of calls of the transaction's methods. */
+  #uses = 0
   #failure: { readonly error: unknown } | undefined
-  #hasEnded = false
+  /** After `failed`, the remaining work of the function no longer matters to the call. */
+  #state: 'running' | 'returned' | 'failed' = 'running'
 
   constructor(context: AttemptContext) {
     this.#context = context
@@ -56,6 +77,11 @@ export class TransactionAttempt {
     return [...this.#keys.values()].filter(({ isRead, isWritten }) => isRead && isWritten)
   }
 
+  /** The keys whose reads have begun. */
+  get requested(): TransactionKey[] {
+    return [...this.#keys.values()].filter(({ isRequested }) => isRequested)
+  }
+
   /** The keys that were written without a read. */
   get blindlyWritten(): TransactionKey[] {
     return [...this.#keys.values()].filter(({ isRead, isWritten }) => !isRead && isWritten)
@@ -63,32 +89,57 @@ export class TransactionAttempt {
 
   /** Runs the application's function. @throws its error, or the first error of a method that it called */
   async run<Result>(decide: (transaction: Transaction) => Result): Promise<Awaited<Result>> {
-    let result: Awaited<Result>
     try {
-      result = await decide({
+      const result = await decide({
         get: (key) => this.#reading(() => this.#get(key)),
         getMany: (keys) => this.#reading(() => this.#getMany(keys)) as Promise<never>,
         put: (key, value, options = noOptions) => this.#guarded(() => this.#put(key, value, options)),
         delete: (key) => this.#guarded(() => this.#delete(key)),
         increment: (key, by = 1, options = noOptions) => this.#guarded(() => this.#increment(key, by, options)),
       })
-    } finally {
-      this.#hasEnded = true
+      this.#throwFailure()
+      await this.#finishWork()
+      this.#throwFailure()
+      this.#state = 'returned'
+      return result
+    } catch (error) {
+      this.#state = 'failed'
+      throw error
     }
-    this.#throwFailure()
-    if (this.#openReads > 0) throw misuse('its function has returned before a read had ended. Await every get')
-    await Promise.all(this.#keys.values().map(({ pending }) => pending))
-    this.#throwFailure()
-    return result
+  }
+
+  /** Guards a write that the function makes with a separate call (function-scopes.ts). */
+  readonly guard = (key: OwnKey): void => {
+    const id = idOfKey('', key)
+    if (this.#keys.get(id)?.isRequested === true) throw this.#context.call.refuseOwnWrite(key)
+    this.#context.prefetcher.forget(id)
+  }
+
+  /**
+   * Waits for the schema, and for work that the function has not awaited. Such work fails the call,
+   * but is served until it has ended, because nothing would handle its rejection.
+   */
+  async #finishWork(): Promise<void> {
+    const { call } = this.#context
+    let isLate = this.#openReads > 0
+    while (!call.isSettled) {
+      const uses = this.#uses
+      await Promise.all(this.#keys.values().map(({ pending }) => pending))
+      await new Promise<void>(setImmediate)
+      if (this.#uses === uses) break
+      isLate = true
+    }
+    if (isLate) throw call.failByMistake(lateUse)
   }
 
   /** Applies all writes, if every key that was read is unchanged. */
   async commit(): Promise<void> {
     const checked = [...this.#keys.values()].filter(({ isRead, isWritten }) => isRead && !isWritten)
-    // The first key stores the response for a retry. An updated key has few of those, because of the turns.
+    // The first write stores the response for a retry. An updated key has few of those, because of the turns.
     const writes = [...this.updated, ...this.blindlyWritten].map(({ write }) => write)
     try {
-      await this.#send([...writes, ...checked.map(({ check }) => check)])
+      // The conditions come first. An increment must not fail for an amount that follows from an outdated read.
+      await this.#send([...checked.map(({ check }) => check), ...writes])
     } catch (error) {
       if (!isLostSuccess(error)) throw error
     }
@@ -119,7 +170,7 @@ export class TransactionAttempt {
     optionsOf.putInTransaction.check(given)
     const [used, options] = [this.#use(key), { ...given }]
     const { schema, options: limits } = this.#context
-    void this.#inOrder(used, () => {
+    this.#write(used, () => {
       if (schema === undefined) return used.put(value, options)
       const replaced = [used.value ?? []].flat()
       const checked = schema.checkUpdate(used.key, value, { ...limits, ...options }, replaced)
@@ -129,22 +180,29 @@ export class TransactionAttempt {
 
   #delete(key: Key): void {
     const used = this.#use(key)
-    void this.#inOrder(used, () => used.delete())
+    this.#write(used, () => used.delete())
   }
 
-  #increment(key: Key, by: number, given: ExpiryOptions): void {
+  #increment(key: Key, by: number, given: TransactionIncrementOptions): void {
     optionsOf.incrementInTransaction.check(given)
-    checkInteger('amount', by)
-    const [used, expiry] = [this.#use(key), { ...given }]
-    void this.#inOrder(used, () => used.increment(by, expiry))
+    // Checks the amount and the bounds.
+    operandOf(by, given)
+    const [used, options] = [this.#use(key), { ...given }]
+    this.#write(used, () => used.increment(by, options), options)
+  }
+
+  #write(used: TransactionKey, write: () => MaybePromise<void>, bounds?: TransactionIncrementOptions): void {
+    void this.#inOrder(used, () => (used.needsReadBefore(bounds) ? this.#read(used).then(write) : write()))
   }
 
   // Errors.
 
   /** Runs a method of `Transaction`, and remembers its error. */
   #guarded<Result>(method: () => Result): Result {
-    if (this.#hasEnded) throw misuse('its function has ended. Await all its work inside the function')
     this.#throwFailure()
+    if (this.#state === 'returned') throw this.#context.call.failByMistake(lateUse)
+    if (this.#state === 'failed') throw new SunwiseError('BAD_REQUEST', `Cannot use the transaction: ${lateUse}`)
+    this.#uses++
     try {
       return method()
     } catch (error) {
@@ -155,11 +213,12 @@ export class TransactionAttempt {
 
   /** Like `#guarded`, for a read. Its rejection counts as handled, because the call reports it. */
   #reading<Result>(method: () => MaybePromise<Result>): Promise<Result> {
-    const result = new Promise<Result>((resolve) => resolve(this.#guarded(method)))
+    // With the further step, a read that is not awaited is still open when the function has returned.
+    const result = new Promise<Result>((resolve) => resolve(this.#guarded(method))).then(unchanged)
     this.#openReads++
     result.then(
       () => this.#openReads--,
-      (error: unknown) => this.#hasEnded || this.#fail(error),
+      (error: unknown) => this.#state === 'running' && this.#fail(error),
     )
     return result
   }
@@ -190,7 +249,7 @@ export class TransactionAttempt {
       const message = `Cannot use ${quotedKey(own)}: a transaction has at most ${this.#keys.size} keys. Split it`
       throw new SunwiseError('REQUEST_TOO_LARGE', message)
     }
-    const used = new TransactionKey(own)
+    const used = new TransactionKey(id, own)
     this.#keys.set(id, used)
     return used
   }
@@ -213,6 +272,7 @@ export class TransactionAttempt {
 
   /** Reads a key together with all that are asked for meanwhile. Each request has to check those before it. */
   #read(used: TransactionKey): Promise<void> {
+    used.isRequested = true
     if (this.#unread.push(used) === 1) this.#latestRead = this.#latestRead.then(() => this.#sendReads())
     return this.#latestRead
   }
@@ -220,10 +280,26 @@ export class TransactionAttempt {
   async #sendReads(): Promise<void> {
     this.#throwFailure()
     const keys = this.#unread.splice(0)
-    const gets = keys.map(({ key }) => new StoreOperation('get', key, undefined, noOptions))
-    const checked = [...this.#keys.values()].filter(({ isRead }) => isRead)
-    const results = await this.#send([...gets, ...checked.map(({ check }) => check)])
-    for (const [index, used] of keys.entries()) used.recordRead((results[index] as { response: FoundValues }).response)
+    const found = this.#context.prefetcher.find(keys) ?? (await this.#fetch(keys))
+    for (const [index, used] of keys.entries()) used.recordRead(found[index]!)
+  }
+
+  async #fetch(keys: readonly NamedKey[]): Promise<FoundValues[]> {
+    const { prefetcher } = this.#context
+    const checks = [...this.#keys.values()].filter(({ isRead }) => isRead).map(({ check }) => check)
+    const isUsed = (id: string): boolean => this.#keys.get(id)?.isRequested === true
+    const added = prefetcher.beginRequest(keys, isUsed, Limits.transactionOperationsMax - keys.length - checks.length)
+    const gets = [...keys, ...added].map(({ key }) => new StoreOperation('get', key, undefined, noOptions))
+    try {
+      const results = await this.#send([...gets, ...checks])
+      const found = results.slice(0, gets.length).map((result) => (result as { response: FoundValues }).response)
+      for (const [index, { id }] of added.entries()) prefetcher.record(id, found[keys.length + index]!)
+      return found
+    } catch (error) {
+      if (added.length === 0 || (error as SunwiseError).code !== 'RESPONSE_LIMIT') throw error
+      for (const { id } of added) prefetcher.forget(id)
+      return await this.#fetch(keys)
+    }
   }
 
   async #send(operations: readonly OperationOrCheck[]): Promise<Committed> {
@@ -249,5 +325,5 @@ export class TransactionAttempt {
 const isLostSuccess = (error: unknown): boolean =>
   error instanceof SunwiseError && error.code === 'RESPONSE_LIMIT' && error.outcome === 'unknown'
 
-const misuse = (problem: string): SunwiseError =>
-  new SunwiseError('BAD_REQUEST', `Cannot use the transaction: ${problem}`)
+const lateUse =
+  'its function has ended before all its work. Await every get, and every function that uses the transaction'

@@ -2,19 +2,26 @@
  * One key in one attempt of a transaction. However often the function reads and writes the key, the
  * commit has one operation for it.
  */
-import { SunwiseError } from '../../../base/errors.ts'
+import { type ErrorCode, messageOf, SunwiseError } from '../../../base/errors.ts'
 import { DefaultType } from '../../../model/versions/content-types.ts'
+import { incremented } from '../../../model/versions/counter.ts'
 import { dateNow } from '../../../os/real-time.ts'
 import { quotedKey } from '../key-bytes.ts'
 import { operandOf, writeRequestOf } from '../operations.ts'
 import { type FoundValues, ValueResult } from '../results.ts'
-import type { ExpiryOptions, StoredValue, Value, ValueOptions } from '../store.ts'
+import type { StoredValue, TransactionIncrementOptions, Value, ValueOptions } from '../store.ts'
 import type { OwnKey } from '../to-bytes.ts'
 import { type OperationOrCheck, StoreOperation } from '../transport.ts'
 import { emptyState, type Replacement, remove, replace, stateOf, type UpdateKeyState } from './update-write.ts'
 
 export class TransactionKey {
+  /** Its `idOfKey`. */
+  readonly id: string
   readonly key: OwnKey
+  /** Whether a read of the key from the store has begun. */
+  isRequested = false
+  /** Size of the value that was read. */
+  bytes = 0
   /** Defined while a read or a schema is busy with the key. Never rejects. */
   pending: Promise<void> | undefined
   /** The condition that the key is still as it was read. Undefined unless it was read from the store. */
@@ -23,9 +30,10 @@ export class TransactionKey {
   #state: UpdateKeyState | undefined
   #write: Replacement | undefined
   /** The sum of the increments of a key without a state. The store adds it, so it needs no check. */
-  #increment: { readonly by: number; readonly expiry: ExpiryOptions } | undefined
+  #increment: { readonly by: number; readonly options: TransactionIncrementOptions } | undefined
 
-  constructor(key: OwnKey) {
+  constructor(id: string, key: OwnKey) {
+    this.id = id
     this.key = key
   }
 
@@ -40,6 +48,14 @@ export class TransactionKey {
 
   get isWritten(): boolean {
     return (this.#write ?? this.#increment) !== undefined
+  }
+
+  /**
+   * Whether the key must be read before a further write, which has these bounds if it is an
+   * increment. For example, -5 with `min: 0` and then +5 cannot be sent as their sum.
+   */
+  needsReadBefore(bounds: TransactionIncrementOptions = {}): boolean {
+    return this.#increment !== undefined && (hasBounds(this.#increment.options) || hasBounds(bounds))
   }
 
   /** Returns the value after the writes so far. The times of a value that is not stored yet are estimates. */
@@ -60,8 +76,8 @@ export class TransactionKey {
   /** Returns the write of a key that `isWritten`, with the condition of its read. */
   get write(): OperationOrCheck {
     if (this.#increment !== undefined) {
-      const { by, expiry } = this.#increment
-      return new StoreOperation('increment', this.key, operandOf(by, {}), writeRequestOf(expiry))
+      const { by, options } = this.#increment
+      return new StoreOperation('increment', this.key, operandOf(by, options), writeRequestOf(options))
     }
     const { value, options } = this.#write!
     const write = writeRequestOf({ ...options, ...this.#guard })
@@ -72,7 +88,8 @@ export class TransactionKey {
   recordRead(found: FoundValues): void {
     this.#state = stateOf(found)
     this.#guard = this.#state.guard
-    if (this.#increment !== undefined) this.increment(this.#increment.by, this.#increment.expiry)
+    this.bytes = found.values[0]?.value.length ?? 0
+    if (this.#increment !== undefined) this.increment(this.#increment.by, this.#increment.options)
   }
 
   /** @throws BAD_REQUEST if the value cannot be stored */
@@ -84,24 +101,23 @@ export class TransactionKey {
     this.#apply(remove(emptyState, {}))
   }
 
-  /** @throws NOT_AN_INTEGER, INTEGER_OVERFLOW */
-  increment(by: number, expiry: ExpiryOptions): void {
+  /** @throws NOT_AN_INTEGER, INTEGER_OVERFLOW, OUT_OF_BOUNDS */
+  increment(by: number, options: TransactionIncrementOptions): void {
     if (!this.isKnown) {
-      const earlier = this.#increment ?? { by: 0, expiry }
-      this.#increment = { by: this.#add(earlier.by, by), expiry: earlier.expiry }
+      const earlier = this.#increment ?? { by: 0, options }
+      if (!Number.isSafeInteger(earlier.by + by)) throw this.#refusal('INTEGER_OVERFLOW')
+      this.#increment = { by: earlier.by + by, options: earlier.options }
       return
     }
-    const text = this.value?.text()
-    if (text !== undefined && !/^(0|-?[1-9]\d*)$/.test(text)) {
-      throw new SunwiseError('NOT_AN_INTEGER', `Cannot increment ${quotedKey(this.key)}: its value is not an integer`)
-    }
-    this.put(this.#add(Number(text ?? 0), by), { ...(text === undefined && expiry), contentType: DefaultType.json })
+    const before = this.value?.value
+    const total = incremented(before, operandOf(by, options))
+    if (typeof total === 'string') throw this.#refusal(total)
+    this.put(total, { ...(before === undefined && options), contentType: DefaultType.json })
   }
 
-  #add(total: number, by: number): number {
-    if (Number.isSafeInteger(total) && Number.isSafeInteger(total + by)) return total + by
-    const message = `Cannot increment ${quotedKey(this.key)}: the total would not be a safe integer`
-    throw new SunwiseError('INTEGER_OVERFLOW', message)
+  #refusal(code: ErrorCode): SunwiseError {
+    const { key } = this
+    return new SunwiseError(code, `Cannot increment ${quotedKey(key)}. ${messageOf(code)}`, { extra: { key } })
   }
 
   #apply({ write, state }: { write: Replacement; state: UpdateKeyState }): void {
@@ -110,3 +126,5 @@ export class TransactionKey {
     this.#increment = undefined
   }
 }
+
+const hasBounds = ({ min, max }: TransactionIncrementOptions): boolean => (min ?? max) !== undefined

@@ -13,6 +13,8 @@ import type { CallOptions, Transaction } from '../store.ts'
 import type { OwnKey } from '../to-bytes.ts'
 import { type Committed, isReadOnly, type OperationOrCheck } from '../transport.ts'
 import type { ValueSchema } from '../value-schema.ts'
+import type { FunctionScopes } from './function-scopes.ts'
+import { Prefetcher } from './prefetcher.ts'
 import { type CallLimits, checkLimits, RetriedCall, unfinished } from './retried-call.ts'
 import { RetryLoop } from './retry-loop.ts'
 import { TransactionAttempt } from './transaction-attempt.ts'
@@ -20,6 +22,8 @@ import type { TransactionKey } from './transaction-key.ts'
 import type { KeyTurn } from './turns.ts'
 
 export type TransactionCall = CallLimits & {
+  readonly bucketName: string
+  readonly scopes: FunctionScopes
   readonly decide: (transaction: Transaction) => unknown
   readonly options: CallOptions
   readonly schema: ValueSchema | undefined
@@ -39,6 +43,10 @@ class TransactionRun {
   readonly #call: RetriedCall
   /** Whether the store has refused an earlier attempt. */
   #hasLost = false
+  readonly #prefetcher = new Prefetcher()
+  /** The most keys that an attempt has asked for, and whether the latest attempt has raised that number. */
+  #keysMax = 0
+  #hasAdvanced = false
 
   constructor(request: TransactionCall) {
     this.#request = request
@@ -48,24 +56,29 @@ class TransactionRun {
 
   start(): Promise<unknown> {
     this.#loop.calls.add(this.#call)
-    void this.#loop.run({ keys: [], attempt: () => this.#attempt() })
+    void this.#loop.run({ keys: [], attempt: () => this.#attempt(), hasAdvanced: () => this.#hasAdvanced })
     return this.#call.result
   }
 
   /** Returns the call if it needs another attempt. */
   async #attempt(): Promise<readonly RetriedCall[]> {
-    const { decide, schema, options, turn } = this.#request
-    const call = this.#call
-    const attempt = new TransactionAttempt({ schema, options, send: (operations) => this.#send(operations) })
+    const { bucketName, decide, schema, options, scopes, turn } = this.#request
+    const [call, prefetcher] = [this.#call, this.#prefetcher]
+    const send = (operations: readonly OperationOrCheck[]): Promise<Committed> => this.#send(operations)
+    const attempt = new TransactionAttempt({ call, prefetcher, schema, options, send })
     try {
-      const result = await call.waitFor(attempt.run(decide))
+      const run = scopes.run(bucketName, attempt.guard, () => attempt.run(decide))
+      // A function that loses its turn continues like a first attempt, whose commit finds any conflict.
+      const result = await this.#loop.waitForFunction(call, run)
       if (result === unfinished) return []
       const [updated, blind] = [keysOf(attempt.updated), keysOf(attempt.blindlyWritten)]
       if (updated.length + blind.length > 0) {
+        // This call may itself come from the function of another one.
+        for (const key of [...updated, ...blind]) scopes.checkWrite(bucketName, key)
         // Otherwise a stream of increments could keep a call that reads their counter from ever ending.
         turn.yieldTo(blind)
         await this.#loop.waitForTurn()
-        if (!turn.claim(updated)) return [call]
+        if (!turn.claim(updated)) return this.#repeat(attempt)
         await attempt.commit()
       }
       call.resolve(result)
@@ -73,11 +86,23 @@ class TransactionRun {
     } catch (error) {
       if (attempt.conflict === undefined) throw error
       if (!call.isSettled) this.#claimAfter(attempt.conflict, keysOf(attempt.updated))
-      return [call]
+      return this.#repeat(attempt)
     }
   }
 
-  /** Claims the keys for the next attempt. Only a call that keeps losing insists on a key that it may only read. */
+  #repeat({ requested }: TransactionAttempt): readonly RetriedCall[] {
+    this.#prefetcher.expect(requested)
+    this.#hasAdvanced = requested.length > this.#keysMax
+    this.#keysMax = Math.max(this.#keysMax, requested.length)
+    return [this.#call]
+  }
+
+  /**
+   * Claims the keys for the next attempt. Suppose the function has read a setting and a ticket, and
+   * the setting has changed. After the first such conflict, the call claims the setting only on a
+   * guess, so that all calls which only read it can run again side by side. After a second
+   * conflict, it claims the changed key in any case.
+   */
   #claimAfter(conflict: OwnKey, updated: readonly OwnKey[]): void {
     const { turn } = this.#request
     if (this.#hasLost) turn.claim([conflict, ...updated])
@@ -91,14 +116,16 @@ class TransactionRun {
   async #send(operations: readonly OperationOrCheck[]): Promise<Committed> {
     const { steps, turn } = this.#request
     const call = this.#call
-    const committed = await this.#loop.inWindow(steps, call.limits, operations, () => {
-      // The result of a call that has ended is its error.
-      if (call.isSettled) return call.result as Promise<never>
-      const { limits } = call
-      if (isReadOnly(operations))
-        return steps.read(operations, (transport) => transport.transaction(operations, limits))
-      return call.writing(() => steps.write(operations, (transport) => transport.transaction(operations, limits)))
-    })
+    const committed = await call.withoutFunctionTime(() =>
+      this.#loop.inWindow(steps, call.limits, operations, () => {
+        // The result of a call that has ended is its error.
+        if (call.isSettled) return call.result as Promise<never>
+        const { limits } = call
+        if (isReadOnly(operations))
+          return steps.read(operations, (transport) => transport.transaction(operations, limits))
+        return call.writing(() => steps.write(operations, (transport) => transport.transaction(operations, limits)))
+      }),
+    )
     turn.recordProgress()
     return committed
   }

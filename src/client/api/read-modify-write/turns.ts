@@ -56,6 +56,11 @@ export class KeyTurn {
     return this.#wait?.promise
   }
 
+  /** Whether other turns wait for this one. */
+  get isAwaited(): boolean {
+    return this.#yielding.length > 0 || this.#ids.values().some((id) => this.#queues.byKey.get(id)!.waiting.size > 0)
+  }
+
   /** When the turns that this one waits for have last advanced. */
   get advancedAtMs(): number {
     return this.#queues.advancedAtMs[this.#partition]!

@@ -10,6 +10,7 @@
  * call per two round trips, and the rest of its queue would time out.
  */
 
+import type { AsyncResource } from 'node:async_hooks'
 import { SunwiseError } from '../../../base/errors.ts'
 import type { CallSteps } from '../back-pressure/queued-transport.ts'
 import { awakeNow, limitOf } from '../back-pressure/time-limit.ts'
@@ -21,6 +22,7 @@ import type { CallOptions, Entry, GetOptions, NextValue, ResolveOptions, StoredV
 import type { OwnKey } from '../to-bytes.ts'
 import { type CallTrace, recordAttempts } from '../tracing.ts'
 import { type Page, StoreOperation, type Transport, unchanged } from '../transport.ts'
+import { FunctionScopes } from './function-scopes.ts'
 import { type CallLimits, type CallOwner, checkLimits, RetriedCall, unfinished } from './retried-call.ts'
 import { isConflict, RetryLoop } from './retry-loop.ts'
 import { idOfKey, KeyTurn, TurnQueues } from './turns.ts'
@@ -36,6 +38,8 @@ export type UpdateRequest = CallLimits & {
   readonly key: OwnKey
   /** Calls the application's function with the values of the key. */
   readonly next: (values: readonly StoredValue[]) => NextValue
+  /** The context for `next`. The queue of a key runs in that of its first caller, which has another active span. */
+  readonly caller: AsyncResource
   readonly needsStrongBucket: boolean
   readonly options: ResolveOptions
   readonly steps: CallSteps
@@ -70,33 +74,42 @@ type Decision = {
 export class Updates {
   /** Its transactions take the same turns. */
   readonly turns = new TurnQueues()
+  readonly scopes = new FunctionScopes()
   /** By `idOfKey`. Only keys with calls in progress have a queue. */
   readonly #queues = new Map<string, UpdateQueue>()
 
   /** Runs one call. See `Bucket.update` and `Bucket.resolve`. @throws BAD_TIMEOUT, ABORTED */
   run(request: UpdateRequest): Promise<Entry | undefined> {
     checkLimits(request)
+    return this.enqueue(request).result
+  }
+
+  /** Adds a call to the queue of its key. A call that has lost its turn is passed as `returning`. */
+  enqueue(request: UpdateRequest, returning?: UpdateCall): UpdateCall {
     const { bucketName, key } = request
     const id = idOfKey(bucketName, key)
     const known = this.#queues.get(id)
-    const queue = known ?? new UpdateQueue(new KeyTurn(this.turns, bucketName))
-    const call = new UpdateCall(request, queue.loop)
+    const queue = known ?? new UpdateQueue(this, new KeyTurn(this.turns, bucketName))
+    const call = returning ?? new UpdateCall(request, queue.loop)
+    returning?.restart(queue.loop)
     queue.loop.calls.add(call)
     if (known === undefined) {
       this.#queues.set(id, queue)
       void queue.loop.run({ keys: [key], attempt: () => queue.attempt(), onEnd: () => this.#queues.delete(id) })
     }
-    return call.result
+    return call
   }
 }
 
 /** The calls for one key. */
 class UpdateQueue {
   readonly loop: RetryLoop<UpdateCall>
+  readonly #updates: Updates
   /** Duration of the last write. */
   #writeMs = 0
 
-  constructor(turn: KeyTurn) {
+  constructor(updates: Updates, turn: KeyTurn) {
+    this.#updates = updates
     this.loop = new RetryLoop(turn)
   }
 
@@ -116,7 +129,7 @@ class UpdateQueue {
     // Only a merging bucket has neither an order nor contexts. A put there would drop concurrent changes.
     if (!isStrong && found.context === undefined) throw mergesByItself(first.request)
     if (!isStrong && first.request.needsStrongBucket) throw notStrong(first.request)
-    const decisions = await decide(isStrong ? calls : [first], found, readMs)
+    const decisions = await this.#decide(isStrong ? calls : [first], found, readMs)
     for (const { call } of decisions) shareAttempts(call)
     const commit = (): Promise<readonly UpdateCall[]> => this.#commit(this.#inTime(decisions, readMs), found)
     const writer = decisions.find(({ write }) => write !== undefined)?.call
@@ -131,6 +144,68 @@ class UpdateQueue {
     const calls = [...this.loop.calls.values().take(sharedUpdatesMax)]
     const end = calls.findIndex((call) => !call.mayShareWrite)
     return end === -1 ? calls : calls.slice(0, Math.max(1, end))
+  }
+
+  /**
+   * Runs the functions of the calls in order. The first may take until it loses the turn. The
+   * others are left for a later attempt after `budgetMs`, so that a slow one does not delay the
+   * earlier writes.
+   */
+  async #decide(calls: readonly UpdateCall[], found: FoundValues, budgetMs: number): Promise<Decision[]> {
+    const decisions: Decision[] = []
+    const endMs = awakeNow() + budgetMs
+    let state = stateOf(found)
+    let bytes = 0
+    for (const call of calls) {
+      if (call.isSettled) continue
+      const { key, options } = call.request
+      const isFirst = decisions.length === 0
+      if (!isFirst && (awakeNow() >= endMs || bytes >= sharedUpdatesBytesMax)) break
+      try {
+        const values = state.values.map((value) => new ValueResult(key, value))
+        const work = this.#runFunction(call, values)
+        const value = isPromise(work)
+          ? await (isFirst ? this.#waitInTurn(call, work) : call.waitFor(work, endMs))
+          : work
+        if (value === unfinished) break
+        if (value === undefined || (value === null && state.values.length === 0)) {
+          decisions.push({ call })
+          continue
+        }
+        const replaced = value === null ? remove(state, options) : replace(state, values[0], value, options)
+        decisions.push({ call, write: replaced.write })
+        state = replaced.state
+        bytes += replaced.write.value?.length ?? 0
+      } catch (error) {
+        decisions.push({ call, thrown: { error } })
+      }
+    }
+    return decisions
+  }
+
+  #runFunction(call: UpdateCall, values: readonly StoredValue[]): NextValue {
+    const { bucketName, key, next, caller } = call.request
+    const guard = (written: OwnKey): void => {
+      if (idOfKey('', written) === idOfKey('', key)) throw call.refuseOwnWrite(key)
+    }
+    return caller.runInAsyncScope(() => this.#updates.scopes.run(bucketName, guard, () => next(values)))
+  }
+
+  /**
+   * Waits for the function of the oldest call. If it loses the turn, its call leaves the queue, and
+   * returns once the function has ended. The result is then dropped, because the key may have changed.
+   */
+  #waitInTurn<Value>(call: UpdateCall, work: Promise<Value>): Promise<Value | typeof unfinished> {
+    const lost = Promise.withResolvers<typeof unfinished>()
+    const run = this.loop.waitForFunction(call, work, () => {
+      this.loop.remove(call)
+      lost.resolve(unfinished)
+      run.then(
+        () => call.isSettled || this.#updates.enqueue(call.request, call),
+        (error: unknown) => call.reject(error),
+      )
+    })
+    return Promise.race([run, lost.promise])
   }
 
   /** Returns the decisions that may still be sent, and times out the calls for which it is too late. */
@@ -189,40 +264,6 @@ async function read(call: UpdateCall): Promise<FoundValues> {
   // Repeat a stale read with a quorum. If the function returns undefined, nothing is written, so no
   // condition would reveal that it saw an old value.
   return found.receipt.linearizable === false ? await find('quorum') : found
-}
-
-/**
- * Runs the functions of the calls in order. The first may take until its call ends. The others are
- * left for a later attempt after `budgetMs`, so that a slow one does not delay the earlier writes.
- */
-async function decide(calls: readonly UpdateCall[], found: FoundValues, budgetMs: number): Promise<Decision[]> {
-  const decisions: Decision[] = []
-  const endMs = awakeNow() + budgetMs
-  let state = stateOf(found)
-  let bytes = 0
-  for (const call of calls) {
-    if (call.isSettled) continue
-    const { key, next, options } = call.request
-    const isFirst = decisions.length === 0
-    if (!isFirst && (awakeNow() >= endMs || bytes >= sharedUpdatesBytesMax)) break
-    try {
-      const values = state.values.map((value) => new ValueResult(key, value))
-      const work = next(values)
-      const value = isPromise(work) ? await call.waitFor(work, isFirst ? undefined : endMs) : work
-      if (value === unfinished) break
-      if (value === undefined || (value === null && state.values.length === 0)) {
-        decisions.push({ call })
-        continue
-      }
-      const replaced = value === null ? remove(state, options) : replace(state, values[0], value, options)
-      decisions.push({ call, write: replaced.write })
-      state = replaced.state
-      bytes += replaced.write.value?.length ?? 0
-    } catch (error) {
-      decisions.push({ call, thrown: { error } })
-    }
-  }
-  return decisions
 }
 
 /** Sends the writes of several calls as one request, with the longest of their time limits. */

@@ -1,0 +1,69 @@
+/**
+ * Fetches the keys that the earlier runs of a transaction's function have read, in one request.
+ *
+ * Suppose a report reads 200 keys one after another, while other writers change one of them every
+ * 50 ms. No run would ever reach the last key. But each run gets at least one key further than the
+ * one before it, because the keys that are known by then take only one request.
+ *
+ * A prefetched value belongs to the state that the latest request has found. So each request drops
+ * the values that the function has not used, and the commit never checks them.
+ */
+import { BucketLimits, Limits } from '../../../config.ts'
+import type { FoundValues } from '../results.ts'
+import type { OwnKey } from '../to-bytes.ts'
+
+/** A key with its `idOfKey`. */
+export type NamedKey = { readonly id: string; readonly key: OwnKey }
+
+/** Leaves half of a response for values that have grown. */
+const prefetchBytesMax = BucketLimits.transactionResponseBytesMax / 2
+
+export class Prefetcher {
+  /** The keys of earlier runs, those of the latest run first, with the sizes of their values. */
+  #expected = new Map<string, NamedKey & { readonly bytes: number }>()
+  readonly #fetched = new Map<string, FoundValues>()
+
+  /** Takes note of the keys that a run has asked for, and drops what was fetched for it. */
+  expect(keys: readonly (NamedKey & { readonly bytes: number })[]): void {
+    const latest = new Map(keys.map(({ id, key, bytes }) => [id, { id, key, bytes }]))
+    for (const [id, earlier] of this.#expected) {
+      if (latest.size < Limits.transactionOperationsMax && !latest.has(id)) latest.set(id, earlier)
+    }
+    this.#expected = latest
+    this.#fetched.clear()
+  }
+
+  /** Returns the values of `keys`, or undefined unless all of them were fetched. */
+  find(keys: readonly NamedKey[]): FoundValues[] | undefined {
+    const found = keys.map(({ id }) => this.#fetched.get(id))
+    return found.includes(undefined) ? undefined : (found as FoundValues[])
+  }
+
+  /**
+   * Returns at most `countMax` keys to add to a request for `keys`. There are none if the function
+   * asks only for new keys, because it may then need no old one either.
+   */
+  beginRequest(keys: readonly NamedKey[], isUsed: (id: string) => boolean, countMax: number): NamedKey[] {
+    this.#fetched.clear()
+    const added: NamedKey[] = []
+    if (!keys.some(({ id }) => this.#expected.has(id))) return added
+    let bytes = keys.reduce((sum, { id }) => sum + (this.#expected.get(id)?.bytes ?? 0), 0)
+    for (const expected of this.#expected.values()) {
+      if (isUsed(expected.id)) continue
+      bytes += expected.bytes
+      if (added.length >= countMax || bytes > prefetchBytesMax) break
+      added.push(expected)
+    }
+    return added
+  }
+
+  record(id: string, found: FoundValues): void {
+    if (this.#expected.has(id)) this.#fetched.set(id, found)
+  }
+
+  /** Makes the present run read a key only when its function asks for it. */
+  forget(id: string): void {
+    this.#expected.delete(id)
+    this.#fetched.delete(id)
+  }
+}

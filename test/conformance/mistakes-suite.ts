@@ -1,0 +1,213 @@
+/** Mistakes in the functions of `transaction`, `update` and `resolve`. The library and the client must both pass. */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { setTimeout as delay, setImmediate as nextIteration } from 'node:timers/promises'
+import type { Store, StrongBucket, Transaction } from '../../src/client/api/store.ts'
+import { rejectsWith } from '../support/errors.ts'
+import { outside } from '../support/outside.ts'
+import { fc } from '../support/property.ts'
+import { cases } from '../tier.ts'
+
+const numberAt = async (tx: Transaction, key: string): Promise<number> => (await tx.get(key))?.json<number>() ?? 0
+
+async function contentsOf(strong: StrongBucket, ...keys: string[]): Promise<unknown[]> {
+  return (await strong.getMany(keys)).map((entry) => entry?.content)
+}
+
+async function move(tx: Transaction, key: string, by: number): Promise<void> {
+  tx.put(key, (await numberAt(tx, key)) + by)
+}
+
+export function mistakesSuite(name: string, open: () => Store): void {
+  const mistakeTest = (title: string, run: (strong: StrongBucket, store: Store) => Promise<void>): void => {
+    test(`${name}: ${title}`, () => run(open().bucket('strong'), open()))
+  }
+
+  // The test runner also fails if any of these leaves a rejection unhandled.
+  mistakeTest('a transaction with a forgotten await fails, and changes nothing', async (strong) => {
+    const [a, b, unread] = ['{await}a', '{await}b', '{await}unread']
+    await strong.put(a, 100)
+    const afterSteps = async (tx: Transaction): Promise<void> => {
+      for (let step = 0; step < 1000; step++) await undefined
+      tx.increment(b, 30)
+    }
+    const forgotten: ((tx: Transaction) => unknown)[] = [
+      (tx) => move(tx, b, 30),
+      (tx) => move(tx, unread, 30).then(() => move(tx, `${unread}2`, 30)),
+      (tx) => tx.get(b).then(() => tx.delete(b)),
+      afterSteps,
+    ]
+    for (const work of forgotten) {
+      const transfer = strong.transaction(async (tx) => {
+        await tx.getMany([a, b])
+        await move(tx, a, -30)
+        void work(tx)
+      })
+      await rejectsWith(transfer, 'BAD_REQUEST', 'none', /Await every get, and every function/)
+      await rejectsWith(
+        strong.transaction((tx) => void work(tx)),
+        'BAD_REQUEST',
+        'none',
+      )
+    }
+    assert.deepEqual(await contentsOf(strong, a, b, unread), [100, undefined, undefined])
+  })
+
+  mistakeTest('a write after the commit has left says that the other writes may have applied', async (strong) => {
+    let ended!: Transaction
+    let hasSettled = false
+    const call = strong.transaction((tx) => {
+      ended = tx
+      tx.put('{left}a', 1)
+    })
+    const end = call.then(String, (error: Error) => error).finally(() => (hasSettled = true))
+    // The commit leaves in the first iteration, and has no response before the next one.
+    await delay(0).then(() => nextIteration())
+    const wasRunning = !hasSettled
+    const late = { code: 'BAD_REQUEST', outcome: 'unknown', message: /other writes may have applied/ }
+    assert.throws(() => ended.put('{left}b', 1), late)
+    assert.equal((await end) instanceof Error, wasRunning)
+    assert.equal(await strong.has('{left}b'), false)
+  })
+
+  mistakeTest('a function that writes a key which it has read with another call is refused', async (strong, store) => {
+    const [read, other] = ['{self}read', '{self}other']
+    await strong.put(read, 1)
+    const writes: (() => Promise<unknown>)[] = [
+      () => strong.increment(read),
+      () => store.bucket('strong').put(Buffer.from(read), 5),
+      () => strong.delete(read),
+      () => strong.touch(read, 1000),
+      () => strong.clear({ prefix: read }),
+      () => strong.batch([{ op: 'put', key: read, value: 5 }]),
+      () => strong.update(read, () => 5),
+      () => strong.transaction([], [{ op: 'delete', key: read }]),
+      () => strong.transaction((tx) => tx.put(read, 5)),
+      () => strong.update('{self}nested', () => strong.put(read, 5)),
+    ]
+    const mistake = /has read '\{self\}read', and then tried to write it with a separate call/
+    for (const write of writes) {
+      const refusals: Promise<unknown>[] = []
+      // The call fails although its function catches the error.
+      const mistaken = async (): Promise<number> => {
+        refusals.push(rejectsWith(write(), 'BAD_REQUEST', 'none', mistake))
+        return await refusals.at(-1)!.then(() => 7)
+      }
+      const transaction = strong.transaction(async (tx) =>
+        tx.put(other, (await numberAt(tx, read)) + (await mistaken())),
+      )
+      await rejectsWith(transaction, 'BAD_REQUEST', 'none', mistake)
+      await rejectsWith(strong.update(read, mistaken), 'BAD_REQUEST', 'none', mistake)
+      assert.equal((await Promise.all(refusals)).length, 2)
+    }
+    assert.deepEqual(await contentsOf(strong, read, other), [1, undefined])
+    const resolving = store.resolve(read, () => store.put(read, 'sibling').then(() => 'resolved'))
+    await rejectsWith(resolving, 'BAD_REQUEST', 'none', mistake)
+    assert.equal(await store.has(read), false)
+  })
+
+  mistakeTest(
+    'a function may write other keys, other buckets, and its own key after it has ended',
+    async (strong, store) => {
+      const later = Promise.withResolvers<unknown>()
+      const ended = Promise.withResolvers<void>()
+      await strong.update('{free}a', async () => {
+        await Promise.all([strong.put('{free}b', 1), store.put('{free}a', 1), strong.get('{free}a')])
+        later.resolve(ended.promise.then(() => strong.increment('{free}a')))
+        return 1
+      })
+      ended.resolve()
+      await later.promise
+      let runs = 0
+      await strong.transaction(async (tx) => {
+        const a = await numberAt(tx, '{free}a')
+        // The second run has fetched this key together with the first one.
+        await strong.increment('{free}b')
+        tx.put('{free}sum', a + (await numberAt(tx, '{free}b')))
+        if (++runs === 1) await outside(() => strong.increment('{free}a'))
+      })
+      assert.deepEqual([runs, await contentsOf(strong, '{free}a', '{free}b', '{free}sum')], [2, [3, 3, 6]])
+    },
+  )
+
+  mistakeTest('random functions of a transaction apply all their writes or none (slow)', async (strong) => {
+    let round = 0
+    const property = fc.asyncProperty(fc.array(programs, { minLength: 1, maxLength: 3 }), (concurrent) =>
+      checkPrograms(strong, `{model${round++}}`, concurrent),
+    )
+    await fc.assert(property, { numRuns: cases(1000) })
+  })
+}
+
+// The property test. Each step of a call adds its own power of two to a counter, so the counters
+// show exactly which steps have applied, and how often.
+
+const counters = 3
+const steps = fc.record({
+  /** `other` is an increment by a second writer, in the first run. */
+  kind: fc.constantFrom('put', 'put', 'put', 'increment', 'increment', 'get', 'other', 'other', 'throw'),
+  counter: fc.nat(counters - 1),
+  /** What the step awaits first: a number of resolved promises, or a timer. */
+  wait: fc.constantFrom<number | 'timer'>(0, 0, 0, 1, 2, 5, 50, 'timer'),
+  isAwaited: fc.constantFrom(true, true, true, true, false),
+})
+const programs = fc.array(steps, { maxLength: 6 })
+type Step = typeof steps extends fc.Arbitrary<infer Value> ? Value : never
+
+async function checkPrograms(strong: StrongBucket, tag: string, concurrent: readonly (readonly Step[])[]) {
+  const keys = Array.from({ length: counters }, (_, counter) => `${tag}${counter}`)
+  const ends = await Promise.all(concurrent.map((program, index) => runProgram(strong, keys, program, 6 * index)))
+  // A commit with an unknown outcome has left before this read, which waits behind it.
+  await strong.transaction((tx) => tx.put(`${tag}last`, 1))
+  const totals = (await contentsOf(strong, ...keys)).map((total) => Number(total ?? 0))
+  for (const [index, { outcome, refused }] of ends.entries()) {
+    const program = concurrent[index]!
+    const applied = (at: number): boolean => (totals[program[at]!.counter]! & (1 << (6 * index + at))) !== 0
+    const writes = [...program.keys()].filter((at) => ['put', 'increment'].includes(program[at]!.kind))
+    // Work that waits for a timer without being awaited may come too late, but then gets an error.
+    const covered = writes.filter((at) => program[at]!.isAwaited || program[at]!.wait !== 'timer' || !refused.has(at))
+    const expected = outcome === 'ok' || (outcome === 'unknown' && writes.some(applied)) ? covered : []
+    assert.deepEqual(writes.filter(applied), expected, `call ${index} has the outcome ${outcome}`)
+    if (program.every(({ kind, isAwaited }) => isAwaited && kind !== 'throw')) assert.equal(outcome, 'ok')
+  }
+  const others = ends.flatMap(({ others }) => others)
+  for (const [counter, total] of totals.entries())
+    assert.equal(total >> 20, others.filter((other) => other === counter).length, 'the second writer has lost nothing')
+}
+
+/** Returns the outcome, the steps that failed in the last run, and the counters that the second writer has raised. */
+async function runProgram(strong: StrongBucket, keys: readonly string[], program: readonly Step[], firstBit: number) {
+  const started: Promise<unknown>[] = []
+  const others: number[] = []
+  let refused = new Set<number>()
+  let runs = 0
+  const run = async (tx: Transaction): Promise<void> => {
+    const [isFirstRun, failed] = [++runs === 1, new Set<number>()]
+    refused = failed
+    for (const [at, { kind, counter, wait, isAwaited }] of program.entries()) {
+      const [key, amount] = [keys[counter]!, 1 << (firstBit + at)]
+      const perform = async (): Promise<void> => {
+        if (wait === 'timer') await delay(1)
+        else for (let left = wait; left > 0; left--) await undefined
+        if (kind === 'throw') throw new RangeError('Sold out')
+        if (kind === 'other' && isFirstRun)
+          others.push(await outside(() => strong.increment(key, 1 << 20)).then(() => counter))
+        if (kind === 'get') await tx.get(key)
+        if (kind === 'increment') tx.increment(key, amount)
+        // After a read, an increment is committed as a put with a condition.
+        if (kind === 'put') await tx.get(key).then(() => tx.increment(key, amount))
+      }
+      const work = perform()
+      started.push(work.catch(() => failed.add(at)))
+      if (isAwaited) await work
+    }
+  }
+  const outcome = await strong.transaction(run).then(
+    () => 'ok',
+    (error) =>
+      error instanceof RangeError ? 'none' : error.code === 'BAD_REQUEST' ? error.outcome : Promise.reject(error),
+  )
+  await Promise.all(started)
+  return { outcome, refused, others }
+}
