@@ -317,7 +317,11 @@ export function buildProgram(terminal: Terminal, machinery: Machinery, done: (co
     'write records from a file, from standard input (-), or from redis://host:port/db. A file has NDJSON, a JSON array, or an export of DynamoDB, Consul or etcd, also in gzip',
     commandsOf(() => import('./data/import-command.ts'))('importCommand'),
   )
-    .option('--key-field <names>', 'field that contains the key, or two with a comma. The whole record is the value')
+    .option(
+      '--key-field <names>',
+      'field that contains the key, such as id or user.id, or two with a comma. The whole record is the value',
+    )
+    .option('--allow-loss', 'exit with 0 although data was skipped, lost its expiry or flags, or had a repeated key')
     .option('--skip <count>', 'records to skip at the beginning')
     .option('--cluster-hosts <hosts>', 'other hosts of a Redis Cluster that may be read, comma-separated')
     .option('--concurrency <count>', 'batches in progress at a time (default: 8)')

@@ -10,7 +10,8 @@
 import { SunwiseError } from '../../base/errors.ts'
 import { quote } from '../../base/suggestion.ts'
 import { isObject } from '../../client/http-response.ts'
-import { keyedBy, type Members, type ParsedRecord, problem } from './import-record.ts'
+import { isExpiryName, type Members, type ParsedRecord, problem } from './import-record.ts'
+import { keyedBy } from './key-fields.ts'
 
 const jsonNumber = /^-?(0|[1-9]\d*)(\.\d+)?([eE][+-]?\d+)?$/
 
@@ -43,7 +44,7 @@ const encoders = new Map<string, Encoder>([
   ['N', number],
   ['B', text],
   ['BOOL', (value) => (typeof value === 'boolean' ? String(value) : undefined)],
-  ['NULL', () => 'null'],
+  ['NULL', (value) => (value === true ? 'null' : undefined)],
   ['M', map],
   ['L', listOf(attribute)],
   ['SS', listOf(text)],
@@ -72,7 +73,8 @@ export class DynamoDbItems {
     const json = map(item)
     if (json === undefined) return problem('is not an item of DynamoDB')
     this.#keyFields ??= onlyKeyOf(item as Members)
-    const parsed = keyedBy(this.#keyFields, json, JSON.parse(json))
+    const members: Members = JSON.parse(json)
+    const parsed = keyedBy(this.#keyFields, json, members)
     if (parsed.kind !== 'record') return parsed
     // The items of one partition key follow each other, so this finds a forgotten sort key.
     const { key } = parsed.record
@@ -81,7 +83,9 @@ export class DynamoDbItems {
       throw new SunwiseError('BAD_REQUEST', `${failure}. Delete the imported keys, and ${keyAdvice}`)
     }
     this.#lastKey = key
-    return parsed
+    // An export does not say which attribute expires the items of its table, but that is a number.
+    const expires = Object.keys(members).some((name) => typeof members[name] === 'number' && isExpiryName(name))
+    return expires ? { ...parsed, losses: ['expiry of DynamoDB'] } : parsed
   }
 }
 

@@ -26,10 +26,10 @@ export async function openFileSource(context: CommandContext, file: string): Pro
     throw unsupported
   }
   const itemOf = ({ ordinal, location, bytes, problem }: Piece): SourceItem => {
-    // The first record tells the format, also if it is skipped.
-    if (ordinal <= skip && ordinal > 1) return { kind: 'done' }
     const parsed = bytes === undefined ? ({ kind: 'problem', problem } as const) : format.parse(bytes)
-    if (ordinal <= skip) return { kind: 'done' }
+    // Skipped records are parsed too, because the first tells the format, and a later one may
+    // repeat the key of any.
+    if (ordinal <= skip) return { kind: 'done', key: parsed.kind === 'record' ? parsed.record.key : undefined }
     return parsed.kind === 'problem' ? { kind: 'problem', problem: `${location}: ${parsed.problem}` } : parsed
   }
   return {

@@ -1,8 +1,8 @@
 /**
  * `import SOURCE` reads a file or a Redis server, and writes the records in batches. Invalid or
- * refused records are counted, the first few are shown, and the exit code is not 0. Keys of Redis
- * that Sunwise cannot hold are counted by reason, and are not a failure. If the server fails, the
- * import ends and says how to resume it.
+ * refused records are counted, the first few are shown, and the exit code is not 0. The same holds
+ * for all that Sunwise cannot carry over (import-losses.ts), unless the user allows that. If the
+ * server fails, the import ends and says how to resume it.
  */
 
 import { SunwiseError } from '../../base/errors.ts'
@@ -15,7 +15,8 @@ import { integerFrom } from '../settings.ts'
 import { note, print } from '../terminal.ts'
 import { degradedWarning } from './degraded-warning.ts'
 import { openFileSource } from './file-source.ts'
-import type { ImportSource, SkipReason, SourceItem } from './import-source.ts'
+import { ImportLosses } from './import-losses.ts'
+import type { ImportSource, SourceItem } from './import-source.ts'
 import { Importer } from './importer.ts'
 
 /** Number of problems that are printed. Further ones are only counted. */
@@ -30,12 +31,6 @@ async function openSource(context: CommandContext, name: string, client: HttpCli
   return openRedisSource(context, name, client)
 }
 
-/**
- * Returns whether a skipped key makes the import fail. Users expect that unsupported types are not
- * copied, but a script must notice if a key is missing for another reason.
- */
-const isUnexpected = (reason: string): boolean => !reason.startsWith('type ')
-
 /** Runs an import. Prints the summary on stderr as text, or on stdout as JSON. */
 export async function importCommand(context: CommandContext, sourceName: string): Promise<ExitCode> {
   const { terminal, output } = context
@@ -43,11 +38,11 @@ export async function importCommand(context: CommandContext, sourceName: string)
 
   const started = performance.now()
   const seen = { read: 0, invalid: 0, expired: 0 }
-  const skipped: Partial<Record<SkipReason, number>> = {}
   let shown = 0
   const interruption = new AbortController()
   const client = clientOf(context, concurrency)
   await using source = await openSource(context, sourceName, client)
+  const losses = new ImportLosses(source)
   const importer = new Importer(client, {
     ...source.importerOptions,
     concurrency,
@@ -70,17 +65,20 @@ export async function importCommand(context: CommandContext, sourceName: string)
   }
   const take = async (ordinal: number, item: SourceItem): Promise<void> => {
     seen.read++
-    if (item.kind === 'record') return importer.add(ordinal, item.record)
+    const firstLoss = losses.add(item)
+    if (item.kind === 'record') {
+      if (firstLoss !== undefined) progress.note(`${source.nameOf(ordinal, item.record.key)} ${firstLoss}`)
+      return importer.add(ordinal, item.record)
+    }
     if (item.kind === 'expired') seen.expired++
     else if (item.kind === 'problem') {
       seen.invalid++
       showProblem(item.problem)
     } else if (item.kind === 'skipped') {
       const text = `skipped ${source.nameOf(ordinal, item.key)}: ${item.reason}`
-      if (isUnexpected(item.reason)) showProblem(text)
-      // Print the first skipped key of each type as an example.
-      else if (skipped[item.reason] === undefined) progress.note(text)
-      skipped[item.reason] = (skipped[item.reason] ?? 0) + 1
+      // One example is enough for a type, but the user may want to repair each of the other keys.
+      if (losses.isFirst(item.reason)) progress.note(text)
+      else if (!item.reason.startsWith('type ')) showProblem(text)
     }
     return importer.skip(ordinal)
   }
@@ -108,7 +106,8 @@ export async function importCommand(context: CommandContext, sourceName: string)
   const isCutShort = failure !== undefined || interruption.signal.aborted
   const failures = failed + seen.invalid
   const { read, expired } = seen
-  const summary = { read, stored, failed: failures, unknown, expired, skipped, bytes, resumeAfter }
+  const summary = { read, stored, failed: failures, unknown, expired, ...losses.counts(), bytes, resumeAfter }
+  const lost = losses.describe()
   if (output === 'json') {
     await print(terminal.stdout, `${JSON.stringify({ ...summary, elapsedMs: Math.round(elapsedMs) })}\n`)
   } else {
@@ -116,8 +115,7 @@ export async function importCommand(context: CommandContext, sourceName: string)
     if (failures > 0) parts.push(`${formatCount(failures)} failed`)
     if (unknown > 0) parts.push(`${formatCount(unknown)} with unknown outcome`)
     if (seen.expired > 0) parts.push(`${formatCount(seen.expired)} already expired`)
-    const reasons = Object.entries(skipped).sort()
-    for (const [reason, count] of reasons) parts.push(`${formatCount(count!)} skipped (${reason})`)
+    parts.push(...lost)
     const speed = `${formatCount(stored / (elapsedMs / 1000))}/s`
     note(terminal, `${parts.join(', ')}; ${formatBytes(bytes)} in ${formatDuration(elapsedMs)} (${speed})`)
   }
@@ -130,7 +128,9 @@ export async function importCommand(context: CommandContext, sourceName: string)
     reportFailure(terminal, failure, output)
     return exitCodeOf(failure)
   }
+  const isLossRefused = lost.length > 0 && context.options['allowLoss'] !== true
+  if (isLossRefused) note(terminal, `not an exact copy: ${lost.join(', ')}. To accept that, add --allow-loss`)
   if (unknown > 0) return exitCodes.unknownOutcome
-  const isComplete = failures === 0 && !isCutShort && !Object.keys(skipped).some(isUnexpected)
+  const isComplete = failures === 0 && !isCutShort && !isLossRefused
   return isComplete ? exitCodes.ok : exitCodes.failed
 }

@@ -19,14 +19,16 @@ import {
   decodeBase64,
   isExpiryName,
   type JsonRecord,
-  keyedBy,
   keyProblem,
+  type Loss,
   type Members,
   nativeRecordOf,
   type ParsedRecord,
   parseJsonRecord,
   problem,
+  repeatedFieldProblem,
 } from './import-record.ts'
+import { keyedBy } from './key-fields.ts'
 
 /** The beginning of a response that has its records in an array, up to the bracket of that array. */
 const envelopes = {
@@ -36,14 +38,30 @@ const envelopes = {
 
 type Converter = (record: JsonRecord) => ParsedRecord
 
+/** Revisions and indexes are left out like an ETag, because they have a meaning only in their store. */
+const knownFields = {
+  etcd: /^(key|value|lease|version|(create|mod)_revision)$/,
+  Consul: /^([Kk]ey|[Vv]alue|[Ff]lags|[Nn]amespace|[Pp]artition|Session|(Lock|Create|Modify)Index)$/,
+  DynamoDB: /^Item$/,
+}
+
+/** Converts the records of another store. Refuses one that has a field which `convert` would not see. */
+function strictly(store: keyof typeof knownFields, convert: (members: Members) => ParsedRecord): Converter {
+  return (record) => {
+    const parsed = repeatedFieldProblem(record) ?? convert(record.members)
+    const unknown = Object.keys(record.members).find((name) => !knownFields[store].test(name))
+    if (parsed.kind === 'problem' || unknown === undefined) return parsed
+    return problem(`has the field ${JSON.stringify(unknown.slice(0, 40))}, which ${store} does not write; remove it`)
+  }
+}
+
 export class ImportFormat {
   /** The text before the array of records, as Latin-1. Undefined if the input has only records. */
   readonly envelope: string | undefined
   readonly #keyFields: readonly string[] | undefined
   #convert: Converter | undefined
-  #expiryField: string | undefined
-  /** The numbers of records that have lost a property. */
-  readonly #losses = new Map<string, number>()
+  /** The records that are stored whole although a field looks like their expiry, and one such field. */
+  #expiring: { count: number; readonly field: string } | undefined
 
   /** `head` has the first bytes of the input, as Latin-1. */
   constructor(head: string, keyFields: readonly string[] | undefined) {
@@ -51,10 +69,10 @@ export class ImportFormat {
     const text = head.replace(/^\xef\xbb\xbf/, '   ')
     const [etcd, scan] = [envelopes.etcd.exec(text), envelopes.scan.exec(text)]
     this.envelope = (etcd ?? scan)?.[0]
-    if (etcd !== null && keyFields === undefined) this.#convert = ({ members }) => this.#etcdRecordOf(members)
+    if (etcd !== null && keyFields === undefined) this.#convert = strictly('etcd', etcdRecordOf)
     if (scan !== null) {
       const items = new DynamoDbItems(keyFields)
-      this.#convert = ({ members }) => this.#whole(members, items.parseRecord(members))
+      this.#convert = (record) => repeatedFieldProblem(record) ?? items.parseRecord(record.members)
     }
   }
 
@@ -75,56 +93,51 @@ export class ImportFormat {
     return isPartial ? 'the response has only a part of the keys. Repeat the export without a limit' : undefined
   }
 
-  /** Says what the records so far had that Sunwise does not store. */
   warnings(): string[] {
-    return Array.from(this.#losses, ([loss, count]) => `${loss}: ${formatCount(count)}`)
+    if (this.#expiring === undefined) return []
+    const { count, field } = this.#expiring
+    const what = `records in which a field such as ${quote(field)} is only a part of the value, and sets no expiry`
+    return [`${what}: ${formatCount(count)}`]
   }
 
   #converterFor(first: Members): Converter {
     const keyFields = this.#keyFields
     if (Object.keys(first).length === 1 && isDynamoDbItem(first['Item'])) {
       const items = new DynamoDbItems(keyFields)
-      return ({ members }) => this.#whole(members['Item'], items.parseRecord(members['Item']))
+      return strictly('DynamoDB', (members) => items.parseRecord(members['Item']))
     }
     if (keyFields !== undefined) return ({ text, members }) => this.#whole(members, keyedBy(keyFields, text, members))
     const pair = consulPairOf(first)
     if (pair === undefined) return (record) => nativeRecordOf(record, Date.now())
-    return ({ members }) => this.#consulRecordOf(members, pair.namespace)
+    return strictly('Consul', (members) => consulRecordOf(members, pair.namespace))
   }
 
   /** Returns a record that is stored whole, and counts it if a field looks like its expiry. */
-  #whole(fields: unknown, parsed: ParsedRecord): ParsedRecord {
-    if (parsed.kind !== 'record') return parsed
-    const name = Object.keys(fields as Members).find(isExpiryName)
-    if (name === undefined) return parsed
-    // One example keeps the table of losses bounded.
-    this.#expiryField ??= name
-    this.#lose(
-      `records in which a field such as ${quote(this.#expiryField)} is only a part of the value, and sets no expiry`,
-    )
+  #whole(members: Members, parsed: ParsedRecord): ParsedRecord {
+    const field = parsed.kind === 'record' ? Object.keys(members).find(isExpiryName) : undefined
+    if (field === undefined) return parsed
+    this.#expiring ??= { count: 0, field }
+    this.#expiring.count++
     return parsed
   }
+}
 
-  #consulRecordOf(members: Members, namespace: string): ParsedRecord {
-    const pair = consulPairOf(members)
-    if (pair === undefined) return problem('is not a key of Consul')
-    if (pair.namespace !== namespace) return problem('is of another namespace or partition; import each by itself')
-    if (!pair.key.isWellFormed()) return problem('the key has an unpaired surrogate')
-    if (pair.flags !== 0) this.#lose('keys whose flags of Consul are not stored')
-    return parseRecord(Buffer.from(pair.key), pair.value)
-  }
+function consulRecordOf(members: Members, namespace: string): ParsedRecord {
+  const pair = consulPairOf(members)
+  if (pair === undefined) return problem('is not a key of Consul')
+  if (pair.namespace !== namespace) return problem('is of another namespace or partition; import each by itself')
+  if (!pair.key.isWellFormed()) return problem('the key has an unpaired surrogate')
+  const losses: Loss[] = []
+  if (pair.flags !== 0) losses.push('flags of Consul')
+  if (members['Session']) losses.push('session of Consul')
+  return parseRecord(Buffer.from(pair.key), pair.value, losses)
+}
 
-  /** Etcd leaves out an empty value, and the lease 0. Its HTTP gateway writes numbers as strings. */
-  #etcdRecordOf({ key, value = '', lease = 0 }: Members): ParsedRecord {
-    const keyBytes = typeof key === 'string' ? decodeBase64(key) : undefined
-    if (keyBytes === undefined) return problem('the key is not base64')
-    if (Number(lease) !== 0) this.#lose('keys that had a lease in etcd, and no longer expire with it')
-    return parseRecord(keyBytes, value)
-  }
-
-  #lose(loss: string): void {
-    this.#losses.set(loss, (this.#losses.get(loss) ?? 0) + 1)
-  }
+/** Etcd leaves out an empty value, and the lease 0. Its HTTP gateway writes numbers as strings. */
+function etcdRecordOf({ key, value = '', lease = 0 }: Members): ParsedRecord {
+  const keyBytes = typeof key === 'string' ? decodeBase64(key) : undefined
+  if (keyBytes === undefined) return problem('the key is not base64')
+  return parseRecord(keyBytes, value, Number(lease) === 0 ? [] : ['lease of etcd'])
 }
 
 function consulPairOf(members: Members) {
@@ -136,10 +149,10 @@ function consulPairOf(members: Members) {
   return { key, flags, value: field('Value') ?? '', namespace: [field('Partition'), field('Namespace')].join('/') }
 }
 
-function parseRecord(key: Uint8Array, base64: unknown): ParsedRecord {
+function parseRecord(key: Uint8Array, base64: unknown, losses: readonly Loss[]): ParsedRecord {
   const value = typeof base64 === 'string' ? decodeBase64(base64) : undefined
   if (value === undefined) return problem('the value is not base64')
   const wrong = keyProblem(key)
   if (wrong !== undefined) return problem(wrong)
-  return { kind: 'record', record: { key, value, contentType: undefined, ttlMs: undefined } }
+  return { kind: 'record', record: { key, value, contentType: undefined, ttlMs: undefined }, losses }
 }

@@ -11,10 +11,8 @@
  *
  * Expired values are skipped. An `expiresAtMs` in seconds or microseconds is refused.
  *
- * With a key field, the value is the whole record, byte for byte, and the key is that field. Two
- * fields give the key `{first}second`, so that the records of one first field are sorted.
- *
- * Nothing is guessed: unknown members, unpaired surrogates and invalid base64 are refused.
+ * Nothing is guessed: unknown or repeated members, unpaired surrogates and invalid base64 are
+ * refused.
  */
 
 import { durationExpected, isExpiryMs, parseDurationMs } from '../../base/duration.ts'
@@ -42,11 +40,19 @@ export type ImportRecord = ImportValue & {
 export type Members = Readonly<Record<string, unknown>>
 
 /** A JSON object and its source. */
-export type JsonRecord = { readonly text: string; readonly members: Members }
+export type JsonRecord = {
+  readonly text: string
+  readonly members: Members
+  /** The number of members at all depths of `text`. `members` has fewer if a name is repeated. */
+  readonly memberCount: number
+}
+
+/** What a record had in its source, and does not have in Sunwise. */
+export type Loss = 'flags of Consul' | 'session of Consul' | 'lease of etcd' | 'expiry of DynamoDB'
 
 /** A record, a record that has expired already, or the reason why it is invalid. */
 export type ParsedRecord =
-  | { readonly kind: 'record'; readonly record: ImportRecord }
+  | { readonly kind: 'record'; readonly record: ImportRecord; readonly losses?: readonly Loss[] }
   | { readonly kind: 'expired' }
   | { readonly kind: 'problem'; readonly problem: string }
 
@@ -64,17 +70,36 @@ function closingQuoteAt(text: string, start: number): number {
   return at
 }
 
-/** Whether brackets nest deeper than `depthMax`. Ignores brackets in strings. */
-function isTooDeep(text: string): boolean {
-  let depth = 0
+/** Counts the members of all objects in JSON text. Returns undefined if it nests deeper than `depthMax`. */
+function memberCountOfText(text: string): number | undefined {
+  let [depth, count] = [0, 0]
   for (let at = 0; at < text.length; at++) {
     const code = text.charCodeAt(at)
     if (code === 0x22) at = closingQuoteAt(text, at)
+    else if (code === 0x3a) count++
     else if (code === 0x7b || code === 0x5b) {
-      if (++depth > depthMax) return true
+      if (++depth > depthMax) return undefined
     } else if (code === 0x7d || code === 0x5d) depth--
   }
-  return false
+  return count
+}
+
+function memberCountOf(parsed: unknown): number {
+  if (typeof parsed !== 'object' || parsed === null) return 0
+  const children = Object.values(parsed)
+  return children.reduce((sum, child) => sum + memberCountOf(child), Array.isArray(parsed) ? 0 : children.length)
+}
+
+/**
+ * Returns a problem for `{"value":"a","value":"b"}`, of which JSON.parse keeps only "b". Names may
+ * repeat inside the member `verbatim`, because that is stored as it is written.
+ */
+export function repeatedFieldProblem(record: JsonRecord, verbatim?: string): ParsedRecord | undefined {
+  const { text, members, memberCount } = record
+  let dropped = memberCount - memberCountOf(members)
+  if (dropped > 0 && verbatim !== undefined)
+    dropped -= memberCountOfText(sourceOfMember(text, verbatim))! - memberCountOf(members[verbatim])
+  return dropped > 0 ? problem('has two fields with the same name; remove one') : undefined
 }
 
 /** Returns the position of the comma or the brace that follows the member's value at `start`. */
@@ -161,36 +186,15 @@ export function keyProblem(key: Uint8Array): string | undefined {
   return `the key has ${key.length} bytes; expected 1 to ${Limits.keyBytesMax}`
 }
 
-/** Returns a record whose value is the JSON object `text`, and whose key is in one or two `fields`. */
-export function keyedBy(fields: readonly string[], text: string, members: Members): ParsedRecord {
-  const parts: string[] = []
-  for (const field of fields) {
-    if (!Object.hasOwn(members, field)) return problem(`has no field ${JSON.stringify(field)}`)
-    const value = members[field]
-    if (typeof value !== 'string' && typeof value !== 'number') {
-      return problem(`${JSON.stringify(field)} is neither text nor a number`)
-    }
-    if (typeof value === 'string' && !value.isWellFormed()) return problem('the key has an unpaired surrogate')
-    // Use the source text of a number: 1e3 and 12345678901234567890 stay as written.
-    parts.push(typeof value === 'string' ? value : sourceOfMember(text, field))
-  }
-  const [first, second] = parts as [string, string?]
-  // Without escapes, a brace in the first field could give two records one key.
-  const key = Buffer.from(second === undefined ? first : `{${first.replace(/[%}]/g, encodeURIComponent)}}${second}`)
-  const wrong = keyProblem(key)
-  if (wrong !== undefined) return problem(wrong)
-  const record = { key, value: Buffer.from(text), contentType: 'application/json', ttlMs: undefined }
-  return { kind: 'record', record }
-}
-
 /** Returns the JSON object in `bytes`, or what is wrong with them. */
 export function parseJsonRecord(bytes: Uint8Array): JsonRecord | string {
   const text = textOfBytes(bytes)
   if (text === undefined) return 'is not UTF-8'
-  if (isTooDeep(text)) return `is nested deeper than ${depthMax}`
+  const memberCount = memberCountOfText(text)
+  if (memberCount === undefined) return `is nested deeper than ${depthMax}`
   const members = tryParseJson(text)
   if (members === undefined) return 'is not JSON'
-  return isObject(members) ? { text, members } : 'is not a JSON object'
+  return isObject(members) ? { text, members, memberCount } : 'is not a JSON object'
 }
 
 /** Parses a line of `export`. `nowMs` is the wall-clock time, for expiry. */
@@ -217,11 +221,14 @@ function adviceFor(name: string, members: Members): string {
 }
 
 /** Reads a record in the format of `export`. */
-export function nativeRecordOf({ text, members }: JsonRecord, nowMs: number): ParsedRecord {
+export function nativeRecordOf(record: JsonRecord, nowMs: number): ParsedRecord {
+  const { text, members } = record
   for (const name of Object.keys(members)) {
     if (!recordMembers.includes(name))
       return problem(`has an unknown field ${JSON.stringify(name.slice(0, 40))}${adviceFor(name, members)}`)
   }
+  const repeated = repeatedFieldProblem(record, 'value')
+  if (repeated !== undefined) return repeated
   const { key, key64, siblings = [] } = members
   if ((key === undefined) === (key64 === undefined)) return problem('needs either key or key64')
   const keyText = key ?? key64

@@ -36,6 +36,11 @@ function sizeOfRecord({ key, value, siblings = [] }: ImportRecord): number {
   return siblings.reduce((sum, sibling) => sum + sibling.value.length, key.length + value.length)
 }
 
+function siblingsDropped(bucketKind: string): SunwiseError {
+  const message = `Cannot store the siblings of the key in ${bucketKind}: it has only the first value. Merge them`
+  return new SunwiseError('TOO_MANY_SIBLINGS', message, { outcome: 'partial' })
+}
+
 /** The results so far. */
 export type ImportCounts = {
   stored: number
@@ -231,13 +236,13 @@ export class Importer {
     }
     const { context } = await put(record)
     if (record.siblings === undefined) return undefined
-    if (context === undefined) {
-      const message =
-        'Cannot store the siblings of the key in a strong or merging bucket: it has only the first value. Merge them'
-      return new SunwiseError('TOO_MANY_SIBLINGS', message, { outcome: 'partial' })
-    }
+    if (context === undefined) return siblingsDropped('a strong or merging bucket')
     for (const sibling of record.siblings.toReversed()) await put(sibling, context)
-    if ((await put(record, context)).siblings <= record.siblings.length + 1) return undefined
+    const { siblings } = await put(record, context)
+    const isMissed = ({ value, expiresAtMs = Number.POSITIVE_INFINITY }: ImportValue): boolean =>
+      expiresAtMs > Date.now() && Buffer.compare(value, record.value) !== 0
+    if (siblings === 1 && record.siblings.some(isMissed)) return siblingsDropped('a bucket where the last write wins')
+    if (siblings <= record.siblings.length + 1) return undefined
     // A replica had values that the first write did not see. The next attempt sees them.
     const message = 'Cannot replace the values of the key: it has further ones. Stop other writers'
     return new SunwiseError('NOT_READY', message)

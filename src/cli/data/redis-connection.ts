@@ -35,6 +35,8 @@ const reasonCharactersMax = 300
 const bytes = v.instance(Buffer)
 const text = v.pipe(bytes, v.maxLength(replyLimits.lineBytes), v.transform(String))
 const integer = v.number()
+/** -1 means no expiry, and -2 that the key or the field does not exist. */
+const ttl = v.pipe(integer, v.minValue(-2))
 const page = v.tuple([text, v.array(bytes)])
 /** A missing or empty host means the host that was asked. */
 const address = v.tuple([v.nullable(v.pipe(text, v.regex(/^[\w.:-]{0,253}$/))), integer])
@@ -55,9 +57,12 @@ const replyShapes = {
   TYPE: v.pipe(text, v.regex(/^[\w-]{1,32}$/)),
   STRLEN: integer,
   GET: v.nullable(bytes),
-  PTTL: v.pipe(integer, v.minValue(-2)),
+  PTTL: ttl,
+  HPTTL: v.array(ttl),
 }
 type Command = keyof typeof replyShapes
+type Argument = Buffer | string | number
+type ReplyTo<Name extends Command> = v.InferOutput<(typeof replyShapes)[Name]>
 
 /** Sends commands in a pipeline. Every failure is a SunwiseError `SOURCE_FAILED`. */
 export class RedisConnection implements Disposable {
@@ -66,6 +71,7 @@ export class RedisConnection implements Disposable {
   readonly #replies: ReplyReader
   /** The latest pending reply. Replies are read in order, so once one rejects, all later ones do. */
   #lastReply: Promise<unknown> = Promise.resolve()
+  readonly #unknownCommands = new Set<Command>()
 
   private constructor(server: RedisSourceServer, socket: Socket) {
     this.#server = server
@@ -96,13 +102,27 @@ export class RedisConnection implements Disposable {
   }
 
   /** Returns the reply to a command. Rejects if that is an error. */
-  async call<Name extends Command>(
-    name: Name,
-    ...args: readonly (Buffer | string | number)[]
-  ): Promise<v.InferOutput<(typeof replyShapes)[Name]>> {
+  async call<Name extends Command>(name: Name, ...args: readonly Argument[]): Promise<ReplyTo<Name>> {
+    return this.#checked(name, await this.#request(name, args))
+  }
+
+  /** Like `call`, but returns undefined if the server has no such command. */
+  async callIfKnown<Name extends Command>(name: Name, args: readonly Argument[]): Promise<ReplyTo<Name> | undefined> {
+    if (this.#unknownCommands.has(name)) return undefined
+    const reply = await this.#request(name, args)
+    const isUnknown = reply instanceof Error && /^ERR (unknown command|'\w+' is not supported)/i.test(reply.message)
+    if (!isUnknown) return this.#checked(name, reply)
+    this.#unknownCommands.add(name)
+    return undefined
+  }
+
+  #request(name: Command, args: readonly Argument[]): Promise<unknown> {
     this.#send([name, ...args].map((arg) => (Buffer.isBuffer(arg) ? arg : Buffer.from(String(arg)))))
     this.#lastReply = this.#lastReply.then(() => this.#replies.next())
-    const reply = await this.#within(this.#lastReply)
+    return this.#within(this.#lastReply)
+  }
+
+  #checked<Name extends Command>(name: Name, reply: unknown): ReplyTo<Name> {
     if (reply instanceof Error) throw failureOf(this.#server, reply)
     const { success, output } = v.safeParse(replyShapes[name], reply, { abortEarly: true })
     if (!success) throw failureOf(this.#server, new Error(`its reply to ${name} is malformed`))

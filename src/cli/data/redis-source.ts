@@ -1,6 +1,6 @@
 /**
  * Reads the strings, hashes and sets of one database from a running Redis, or from all primaries of
- * a Redis Cluster. It sends only reading commands.
+ * a Redis Cluster. It sends only reading commands. A key is copied as it is, or is skipped.
  *
  * The copy is not a snapshot: a key that changes meanwhile is copied in any of its states, or is
  * missed if it is new. The values of `windowBytes` are in memory at a time. Hashes and sets are
@@ -29,7 +29,7 @@ const windowBytes = 256 * 1024 ** 2
 const urlForm = 'redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE]'
 
 /** The errors do not show the URL, because it may have a password. */
-function parseUrl(text: string, passwordDefault: string | undefined): { server: RedisSourceServer; database: number } {
+function parseUrl(text: string, passwordDefault: string | undefined) {
   const scheme = /^[a-z][a-z\d+.-]*:/i.exec(text)?.[0].toLowerCase()
   if (scheme !== undefined && !/^rediss?:$/.test(scheme)) {
     const advice = `Pipe a remote file in: COMMAND | sunwise import -. For Redis, write it as ${urlForm}`
@@ -41,14 +41,14 @@ function parseUrl(text: string, passwordDefault: string | undefined): { server: 
     if (url.hostname === '' || url.search !== '' || url.hash !== '' || !/^(\/\d{0,9})?$/.test(url.pathname))
       throw new TypeError('Invalid URL')
     const host = url.hostname.replace(/^\[|\]$/g, '')
-    const server = {
+    const server: RedisSourceServer = {
       host,
       port: Number(url.port || redisPortDefault),
       username: decodeURIComponent(url.username),
       password: decodeURIComponent(url.password) || passwordDefault || '',
       tlsName: url.protocol === 'rediss:' ? host : undefined,
     }
-    return { server, database: Number(url.pathname.slice(1)) }
+    return { server, database: Number(url.pathname.slice(1)), namesDatabase: url.pathname.length > 1 }
   } catch {
     throw new SunwiseError('BAD_CONFIG', `Cannot read the URL of Redis: write it as ${urlForm}, with percent escapes`)
   }
@@ -78,8 +78,11 @@ async function primariesOf(context: CommandContext, server: RedisSourceServer): 
   return [...primaries.values()]
 }
 
-/** Returns the items of a hash or a set, or undefined if they have more than `bytesMax`. */
-async function scanItems(redis: RedisConnection, key: Buffer, type: 'hash' | 'set', bytesMax: number) {
+/** The arguments of the command that writes a value, or why it cannot be copied. */
+type Items = readonly Buffer[] | SkipReason
+
+/** Reads a hash or a set. */
+async function scanItems(redis: RedisConnection, key: Buffer, type: 'hash' | 'set', bytesMax: number): Promise<Items> {
   const step = type === 'hash' ? 2 : 1
   // A scan may return a member twice.
   const members = new Map<string, Buffer[]>()
@@ -87,23 +90,39 @@ async function scanItems(redis: RedisConnection, key: Buffer, type: 'hash' | 'se
   let cursor = '0'
   do {
     const [next, page] = await redis.call(type === 'hash' ? 'HSCAN' : 'SSCAN', key, cursor, 'COUNT', pageCount)
+    const ttls = type === 'hash' ? await fieldTtlsOf(redis, key, page) : undefined
+    // Without its expiry, a field such as a one-time code would stay valid forever.
+    if (ttls?.some((ttlMs) => ttlMs >= 0)) return 'hash with expiring fields'
     for (let at = 0; at < page.length; at += step) {
+      // The field has expired since the scan.
+      if (ttls?.[at / step] === -2) continue
       const [name, member] = [page[at]!.toString('latin1'), page.slice(at, at + step)]
       if (!members.has(name)) for (const { length } of member) bytes += length
       members.set(name, member)
     }
-    if (bytes > bytesMax) return undefined
+    if (bytes > bytesMax) return 'value too large'
     cursor = next
   } while (cursor !== '0')
   return [...members.values()].flat()
 }
 
-async function readString(redis: RedisConnection, key: Buffer, bytesMax: number): Promise<Buffer[] | undefined> {
-  if ((await redis.call('STRLEN', key)) > bytesMax) return undefined
+/** Returns the time to live of each field in a page of a hash. Only Redis 7.4, Valkey 9 and later ones have that. */
+async function fieldTtlsOf(redis: RedisConnection, key: Buffer, page: readonly Buffer[]) {
+  const fields = page.filter((_, at) => at % 2 === 0)
+  return fields.length === 0 ? undefined : redis.callIfKnown('HPTTL', [key, 'FIELDS', fields.length, ...fields])
+}
+
+/** Redis stores a HyperLogLog as a string, whose header has "HYLL", the encoding 0 or 1, three zeros and a count. */
+const isHyperLogLog = (value: Buffer): boolean =>
+  value.length >= 16 && ['HYLL\0\0\0\0', 'HYLL\x01\0\0\0'].includes(value.toString('latin1', 0, 8))
+
+async function readString(redis: RedisConnection, key: Buffer, bytesMax: number): Promise<Items> {
+  if ((await redis.call('STRLEN', key)) > bytesMax) return 'value too large'
   const value = await redis.call('GET', key)
   if (value === null) return []
+  if (isHyperLogLog(value)) return 'HyperLogLog'
   // The value may have grown meanwhile.
-  return value.length > bytesMax ? undefined : [value]
+  return value.length > bytesMax ? 'value too large' : [value]
 }
 
 const writeCommands = { string: 'set', hash: 'hset', set: 'sadd' } as const
@@ -128,7 +147,7 @@ async function readKey(redis: RedisConnection, key: Buffer, valueBytesMax: numbe
   const items = await (type === 'string'
     ? readString(redis, key, valueBytesMax)
     : scanItems(redis, key, type, valueBytesMax))
-  if (items === undefined) return skipped('value too large')
+  if (typeof items === 'string') return skipped(items)
   // The time to live is relative, so the clock of Redis may differ from this one.
   const ttlMs = await redis.call('PTTL', key)
   if (ttlMs === -2 || items.length === 0) return { kind: 'expired' }
@@ -162,17 +181,49 @@ async function ensureBucketOf(client: HttpClient, database: number): Promise<str
   return bucket
 }
 
+/** Counts the keys of a database, and what the servers have outside it. */
+async function takeInventory(servers: readonly RedisSourceServer[], database: number) {
+  const inventory = { keys: 0, otherKeys: 0, otherDatabases: new Set<string>(), functions: 0, searchIndexes: 0 }
+  for (const server of servers) {
+    using redis = await RedisConnection.open(server, database)
+    inventory.keys += await redis.call('DBSIZE')
+    // Before Redis 7, INFO takes only one section.
+    const sections = await Promise.all(['keyspace', 'memory', 'modules'].map((name) => redis.call('INFO', name)))
+    const info = sections.join('\n')
+    for (const [, other, keys] of info.matchAll(/^db(\d{1,9}):keys=([1-9]\d{0,14})/gm)) {
+      if (Number(other) === database) continue
+      inventory.otherDatabases.add(other!)
+      inventory.otherKeys += Number(keys)
+    }
+    // Each primary of a cluster has the same functions and indexes.
+    const figure = (name: string): number => Number(RegExp(`^${name}:(\\d{1,15})`, 'm').exec(info)?.[1] ?? 0)
+    inventory.functions = Math.max(inventory.functions, figure('number_of_functions'))
+    inventory.searchIndexes = Math.max(inventory.searchIndexes, figure('search_number_of_indexes'))
+  }
+  return inventory
+}
+
 /** Connects to Redis. @throws SunwiseError */
 export async function openRedisSource(context: CommandContext, url: string, client: HttpClient): Promise<ImportSource> {
   if (context.options['skip'] !== undefined || context.options['keyField'] !== undefined)
     throw new SunwiseError('BAD_CONFIG', '--skip and --key-field are for files: leave them out for Redis')
-  const { server, database } = parseUrl(url, context.terminal.environment['REDISCLI_AUTH'])
+  const { server, database, namesDatabase } = parseUrl(url, context.terminal.environment['REDISCLI_AUTH'])
   const servers = await primariesOf(context, server)
-  let countTotal = 0
-  for (const each of servers) {
-    using redis = await RedisConnection.open(each, database)
-    countTotal += await redis.call('DBSIZE')
-  }
+  const {
+    keys: countTotal,
+    otherKeys,
+    otherDatabases,
+    functions,
+    searchIndexes,
+  } = await takeInventory(servers, database)
+  const outside: [SkipReason, number][] = [
+    // A user who names a database expects no other, and can copy each with a command of its own.
+    ['other database', namesDatabase ? 0 : otherKeys],
+    ['function', functions],
+    ['search index', searchIndexes],
+  ]
+  const others = `other databases have keys too: ${[...otherDatabases].join(', ')}`
+  const warning = `${others}. Import each database by its number, with a URL that ends in /0, /1 and so on`
   // Only the flag counts: SUNWISE_BUCKET is the default for commands that know no better bucket.
   const bucket = textOption(context, 'bucket') ?? (await ensureBucketOf(client, database))
   const valueBytesMax = await client.valueBytesMax()
@@ -180,6 +231,8 @@ export async function openRedisSource(context: CommandContext, url: string, clie
   let count = 0
   return {
     importerOptions: { bucket, isRestore: true },
+    skipped: new Map(outside.filter(([, count]) => count > 0)),
+    warnings: () => (otherKeys > 0 ? [warning] : []),
     async read(take, signal) {
       for (const each of servers) {
         if (signal.aborted) return

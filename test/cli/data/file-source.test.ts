@@ -24,12 +24,21 @@ async function run(input: string | Buffer, words = '-') {
   const stored = Object.fromEntries(
     Array.from(server.values, ([key, [first]]) => [key, first!.value.toString('latin1')]),
   )
-  return { code, stored, errors: terminal.errorText }
+  return { code, stored, output: terminal.output, errors: terminal.errorText }
 }
 
 async function assertImports(input: string | Buffer, expected: object, words = '-'): Promise<string> {
   const { code, stored, errors } = await run(input, words)
   assert.deepEqual({ code, stored }, { code: 0, stored: expected }, errors)
+  return errors
+}
+
+/** Asserts that an import stores `expected` but fails, unless it allows the loss. Returns what it printed. */
+async function assertLoses(input: string, expected: object, words = '-'): Promise<string> {
+  const { code, stored, errors } = await run(input, words)
+  assert.deepEqual({ code, stored }, { code: 1, stored: expected }, errors)
+  assert.match(errors, /add --allow-loss\n$/)
+  assert.doesNotMatch(await assertImports(input, expected, `${words} --allow-loss`), /--allow-loss/)
   return errors
 }
 
@@ -83,16 +92,18 @@ test('import guesses no key of DynamoDB, and stops if the sort key is missing', 
   ])
 })
 
-test('import reads the keys of Consul, and counts the flags that it drops', async () => {
+test('import reads the keys of Consul, and fails if it drops flags or a session', async () => {
   const pairs = [
     { key: 'a', flags: 0, value: 'b24=' },
     { key: 'folder/', flags: 0, value: '' },
     { key: 'folder/b', flags: 42, value: 'AP8=' },
   ]
   const expected = { a: 'on', 'folder/': '', 'folder/b': '\x00\xff' }
-  assert.match(await assertImports(JSON.stringify(pairs, null, '\t'), expected), /warning: .*flags.*: 1\n/)
+  assert.match(await assertLoses(JSON.stringify(pairs, null, '\t'), expected), /1 without their flags of Consul/)
   const ofApi = pairs.map(({ key, flags, value }) => ({ LockIndex: 0, Key: key, Flags: flags, Value: value || null }))
-  await assertImports(JSON.stringify(ofApi), expected)
+  await assertLoses(JSON.stringify(ofApi), expected)
+  await assertImports(JSON.stringify([ofApi[0]]), { a: 'on' })
+  assert.match(await assertLoses(JSON.stringify([{ ...ofApi[0], Session: 'adf4' }]), { a: 'on' }), /its session/)
   const { code, stored } = await run(JSON.stringify([pairs[0], { ...pairs[0], value: '', namespace: 'other' }]))
   assert.deepEqual([code, stored], [1, { a: 'on' }])
 })
@@ -112,16 +123,16 @@ test('import reads a response of etcd, and fails if keys are missing from it', a
   ]
   const expected = { '/a': 'on\xff', '/empty': '' }
   const whole = JSON.stringify({ header, kvs, count: 2 })
-  assert.match(await assertImports(`${whole}\n`, expected), /warning: .*lease.*: 1\n/)
-  await assertImports(`\ufeff${JSON.stringify({ count: 2, header, kvs }, null, 2)}`, expected)
-  await assertImports(whole, { '/empty': '' }, '- --skip 1')
+  assert.match(await assertLoses(`${whole}\n`, expected), /1 without their lease of etcd/)
+  await assertLoses(`\ufeff${JSON.stringify({ count: 2, header, kvs }, null, 2)}`, expected)
+  await assertLoses(whole, { '/empty': '' }, '- --skip 1')
   for (const [input, message] of [
     [JSON.stringify({ header, kvs, more: true, count: 9 }), /only a part of the keys/],
     [whole + whole, /other text follows/],
     [whole.slice(0, whole.indexOf(']') + 1), /cut short/],
     [whole.slice(0, whole.indexOf(']')), /cut short/],
   ] as const) {
-    const { code, stored, errors } = await run(input)
+    const { code, stored, errors } = await run(input, '- --allow-loss')
     assert.deepEqual([code, stored], [1, expected])
     assert.match(errors, message)
     assert.match(errors, /1 failed/)
@@ -196,4 +207,52 @@ test('import says what --key-field would store, and does not advise it for a key
   const whole = await assertImports(pairs, { w1: pairs.slice(1, -1) }, '- --key-field key')
   assert.match(whole, /warning: .*field such as 'expiration_ttl' .* sets no expiry: 1/)
   assert.doesNotMatch((await run(lines({ id: 'a', title: 'b', settled: 1 }), '- --key-field id')).errors, /warning/)
+})
+
+test('import counts the records with a repeated key, also across a resumption', async () => {
+  const records = Array.from({ length: 280 }, (_, n) => ({ id: n % 50, n }))
+  const expected = Object.fromEntries(records.map((record) => [record.id, JSON.stringify(record)]))
+  const errors = await assertLoses(lines(...records), expected, '- --key-field id')
+  assert.match(errors, /^record 51 replaces an earlier record .*\n280 records stored, 230 with a repeated key;/)
+  const resumed = await run(lines(...records.slice(0, 52)), '- --key-field id --skip 50 -o json')
+  assert.deepEqual([resumed.code, JSON.parse(resumed.output).repeated], [1, 2])
+  await assertLoses(lines({ key: 'a', value: '1' }, { key64: 'YQ', value: '2' }), { a: '2' })
+  const apart = ['a', 'b', 'a'].map((id) => ({ Item: { id: { S: id } } }))
+  await assertLoses(lines(...apart), { a: '{"id":"a"}', b: '{"id":"b"}' })
+})
+
+test('import takes the key from a nested field, and suggests that', async () => {
+  const ada = '{"_id":{"$oid":"5f1d"},"name":"Ada"}'
+  await assertImports(ada, { '5f1d': ada }, '- --key-field _id.$oid')
+  for (const field of ['_id', '_id.', '$oid']) {
+    const { code, errors } = await run(ada, `- --key-field ${field}`)
+    assert.equal(code, 1)
+    assert.match(errors, /a nested field can be the key: --key-field '_id\.\$oid'\n/)
+  }
+  assert.match((await run(ada, '- --key-field name,_id')).errors, /--key-field 'name,_id\.\$oid'\n/)
+  const dotted = '{"a.b":"top","a":{"b":"nested","c.d":{"e":12345678901234567890}}}'
+  await assertImports(dotted, { '{top}12345678901234567890': dotted }, '- --key-field a.b,a.c.d.e')
+  assert.doesNotMatch((await run('{"id":{"\\u001b[2J":1}}', '- --key-field id')).errors, /nested/)
+})
+
+test('import fails if the items of DynamoDB lose their expiry', async () => {
+  const item = (expiresAt: object) => lines({ Item: { id: { S: 'a' }, expiresAt } })
+  const errors = await assertLoses(item({ N: '17' }), { a: '{"id":"a","expiresAt":17}' }, '- --key-field id')
+  assert.match(errors, /1 without their expiry of DynamoDB/)
+  await assertImports(item({ S: 'May' }), { a: '{"id":"a","expiresAt":"May"}' }, '- --key-field id')
+})
+
+test('import refuses a record of another store whose conversion would drop a field', async () => {
+  for (const [input, message] of [
+    ['{"Item":{"id":{"S":"a"},"id":{"S":"b"}}}', /two fields with the same name/],
+    ['{"Items":[{"id":{"S":"a","S":"b"}}],"Count":1}', /two fields with the same name/],
+    ['{"Item":{"id":{"S":"a"}}}\n{"Item":{"id":{"S":"b"}},"more":1}', /field "more"/],
+    ['{"key":"a","flags":0,"value":"text","exptime":60}', /field "exptime"/],
+    ['{"header":{},"kvs":[{"key":"YQ==","value":"","value":"YQ=="}]}', /two fields with the same name/],
+    ['{"header":{},"kvs":[{"key":"YQ==","text":"on"}]}', /field "text"/],
+  ] as const) {
+    const { code, errors } = await run(input, '- --allow-loss')
+    assert.equal(code, 1, input)
+    assert.match(errors, message)
+  }
 })

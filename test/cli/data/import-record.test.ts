@@ -107,7 +107,7 @@ test('parseImportRecord() keeps JSON values exactly as they are written', () => 
     assert.deepEqual(record, { key: 'a', value: source, contentType: 'application/json', ttlMs: 1 })
   }
   assert.equal(parseRecord('{"val\\u0075e":[1],"key":"a"}').value, '[1]')
-  assert.equal(parseRecord('{"value":[1],"value":[2],"key":"a"}').value, '[2]')
+  assert.equal(parseRecord('{"value":{"a":1,"a":2},"key":"a"}').value, '{"a":1,"a":2}')
 })
 
 test('An import can take the key from a field and store the whole record', () => {
@@ -137,6 +137,9 @@ test('parseImportRecord() refuses hostile lines and says why', () => {
     ['{"value":"a"}', /either key or key64/],
     ['{"key":"a","key64":"YQ","value":"b"}', /either key or key64/],
     ['{"key":"a","value":"b","value64":"YQ=="}', /either value or value64/],
+    ['{"value":[1],"value":[2],"key":"a"}', /two fields with the same name/],
+    ['{"key":"a","k\\u0065y":"b","value":{"a":1,"a":2}}', /two fields with the same name/],
+    ['{"key":"a","value":"b","siblings":[{"value":"c","value":"d"}]}', /two fields with the same name/],
     ['{"key":1,"value":"b"}', /key is not text/],
     ['{"key":"","value":"b"}', /0 bytes/],
     [`{"key":"${'k'.repeat(2049)}","value":"b"}`, /2049 bytes/],

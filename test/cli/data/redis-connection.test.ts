@@ -4,7 +4,7 @@ import { createServer } from 'node:net'
 import { after, type TestContext, test } from 'node:test'
 import { listen } from '../../support/listen.ts'
 import { commandText, parseReply, startRedisServer } from '../../support/redis.ts'
-import { sunwise } from '../run-command.ts'
+import { succeed, sunwise } from '../run-command.ts'
 
 const store = await startRedisServer()
 after(() => store.close())
@@ -26,7 +26,7 @@ const honest: Readonly<Record<string, string>> = {
   pttl: ':-1\r\n',
 }
 
-/** Starts a server with one key. `replies` replaces its replies, by command. */
+/** Starts a server with one key. `replies` replaces its replies, by command or by whole request. */
 async function startFake(t: TestContext, replies: Readonly<Record<string, string>> = {}) {
   const received: string[] = []
   const server = createServer((socket) => {
@@ -39,7 +39,7 @@ async function startFake(t: TestContext, replies: Readonly<Record<string, string
         const name = words[0]!.toLowerCase()
         text = text.slice(parsed.end)
         received.push([name, ...words.slice(1)].join(' '))
-        socket.write(replies[name] ?? honest[name] ?? '+OK\r\n', 'latin1')
+        socket.write(replies[received.at(-1)!] ?? replies[name] ?? honest[name] ?? '+OK\r\n', 'latin1')
       }
     })
   })
@@ -89,4 +89,41 @@ test('import reads from another host of a Redis Cluster only if that is allowed,
   const { errors } = await importFrom('localhost', port, ' --cluster-hosts 10.0.0.1,127.0.0.1')
   assert.match(errors, RegExp(`^reading the primaries of a Redis Cluster: 127.0.0.1:${other.port}\n1 records stored`))
   assert.equal(other.received[0], 'auth sesame')
+})
+
+const hash = { type: '+hash\r\n', hscan: page('a', '1', 'b', '2') }
+
+test('import fails if it leaves anything behind in Redis, unless that is allowed (slow)', async (t) => {
+  for (const [replies, reason] of [
+    [{ type: '+list\r\n' }, 'type list'],
+    [{ type: '+ReJSON-RL\r\n' }, 'type ReJSON-RL'],
+    [{ get: bulk(`HYLL\x01${'\0'.repeat(11)}\x7f\xff`) }, 'HyperLogLog'],
+    [{ ...hash, hpttl: '*2\r\n:-1\r\n:5000\r\n' }, 'hash with expiring fields'],
+    [{ strlen: ':99999999\r\n' }, 'value too large'],
+    [{ 'info keyspace': bulk('db0:keys=1,expires=0\r\ndb3:keys=1,expires=0\r\n') }, 'other database'],
+    [{ 'info memory': bulk('number_of_functions:1\r\n') }, 'function'],
+    [{ 'info modules': bulk('search_number_of_indexes:1\r\n') }, 'search index'],
+  ] as const) {
+    const { port } = await startFake(t, replies)
+    const refused = await importFrom('127.0.0.1', port)
+    assert.equal(refused.code, 1, reason)
+    assert.ok(refused.errors.endsWith(`1 skipped (${reason}). To accept that, add --allow-loss\n`), refused.errors)
+    const { code, output } = await importFrom('127.0.0.1', port, ' --allow-loss -o json')
+    assert.deepEqual([code, JSON.parse(output).skipped], [0, { [reason]: 1 }])
+  }
+})
+
+test('import copies a hash whose fields do not expire, and fails if Redis does not tell (slow)', async (t) => {
+  for (const [hpttl, expected] of [
+    ['*2\r\n:-1\r\n:-1\r\n', '{"a":"1","b":"2"}'],
+    ['*2\r\n:-2\r\n:-1\r\n', '{"b":"2"}'],
+    ["-ERR unknown command 'HPTTL'\r\n", '{"a":"1","b":"2"}'],
+  ] as const) {
+    assert.equal((await importFrom('127.0.0.1', (await startFake(t, { ...hash, hpttl })).port)).code, 0)
+    const { output } = await succeed(`get key --bucket strong --endpoint http://127.0.0.1:${store.address.port}`)
+    assert.equal(output.trim(), expected)
+  }
+  const { port } = await startFake(t, { ...hash, hpttl: '-NOPERM hpttl\r\n' })
+  const { code, errors } = await importFrom('127.0.0.1', port, ' --allow-loss')
+  assert.deepEqual([code, /NOPERM/.test(errors)], [1, true])
 })

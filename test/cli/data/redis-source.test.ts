@@ -63,13 +63,15 @@ test('import copies strings, hashes and sets with their expiry, and counts the r
   await redis.sadd('large set', ...many.map((member) => member.repeat(20)))
   // Its bytes are within the limit, but not when they are encoded.
   await redis.hset('large when stored', 'field', 'x'.repeat(65_530))
+  await redis.pfadd('visitors', 'a')
+  await redis.set('no HyperLogLog', 'HYLL is how this text begins')
   await redis.set('eternal', 'v', 'PX', 2 * Limits.ttlMsMax)
 
   const { code, output, errors } = await runImport(url, '--endpoint', server.ready.http, '-o', 'json')
   assert.equal(code, 1, errors)
   const { stored, failed, skipped } = JSON.parse(output)
-  assert.deepEqual([stored, failed], [1506, 0])
-  const types = { 'type list': 2, 'type zset': 1 }
+  assert.deepEqual([stored, failed], [1507, 0])
+  const types = { 'type list': 2, 'type zset': 1, HyperLogLog: 1 }
   assert.deepEqual(skipped, { ...types, 'value too large': 3, 'key too long': 1, 'empty key': 1, 'expiry too late': 1 })
   assert.match(errors, /skipped key "scores": type zset\n/)
 
@@ -85,7 +87,7 @@ test('import copies strings, hashes and sets with their expiry, and counts the r
   for (const key of ['m0', 'hash', 'set'])
     assert.ok(Math.abs((await sunwise.pexpiretime(key)) - expiresAtMs) < 5000, key)
   const again = await runImport(url, '--endpoint', server.ready.http)
-  assert.match(again.errors, /1,506 records stored, .*2 skipped \(type list\), .*3 skipped \(value too large\);/)
+  assert.match(again.errors, /1,507 records stored, .*2 skipped \(type list\), .*3 skipped \(value too large\);/)
 })
 
 test('import writes into the bucket of the database, and reports failures of Redis (slow)', needsRedis, async (t) => {
@@ -125,6 +127,25 @@ test('import writes into the bucket of the database, and reports failures of Red
     assert.equal(result.code, code, source)
   }
   assert.equal((await server.request('GET', '/v1/kv/strong/key')).status, 404)
+})
+
+test('import fails for what Redis has outside the keys that it copies (slow)', needsRedis, async (t) => {
+  const { redis, url } = await startRedis(t)
+  await using server = await startSunwise(t)
+  const run = async (source: string) => {
+    const { code, output } = await runImport(source, '--endpoint', server.ready.http, '-o', 'json')
+    return [code, JSON.parse(output).skipped]
+  }
+  await redis.multi().select(2).mset('a', 1, 'b', 2).select(0).hset('user', 'name', 'Ada', 'code', '7').exec()
+  assert.deepEqual(await run(url), [1, { 'other database': 2 }])
+  assert.deepEqual(await run(`${url}/0`), [0, {}])
+  await redis.call('FUNCTION', 'LOAD', "#!lua name=shop\nredis.register_function('one', function() return 1 end)")
+  assert.deepEqual(await run(`${url}/0`), [1, { function: 1 }])
+  // Fields can expire since Redis 7.4 and Valkey 9. With an older server, the hash is still copied.
+  const [hasCommand] = (await redis.call('COMMAND', 'INFO', 'HEXPIRE')) as unknown[]
+  if (hasCommand) await redis.call('HEXPIRE', 'user', 3600, 'FIELDS', 1, 'code')
+  const expiring = hasCommand ? { 'hash with expiring fields': 1 } : {}
+  assert.deepEqual(await run(`${url}/0`), [1, { function: 1, ...expiring }])
 })
 
 test('import reads all primaries of a Redis Cluster (slow)', needsRedis, async (t) => {
