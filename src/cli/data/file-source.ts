@@ -34,6 +34,7 @@ export async function openFileSource(context: CommandContext, file: string): Pro
   }
   return {
     importerOptions: {},
+    hasKeyField: keyFields !== undefined,
     async read(take, signal) {
       const { envelope } = format
       const reader = new ImportReader(

@@ -17,9 +17,12 @@ export class ImportLosses {
   #repeated = 0
   /** Records whose keys were not remembered, so that repeats among them are not counted. */
   #unchecked = 0
+  readonly #mayRepeatKeys: boolean
   readonly #keys: SeenKeys | undefined
 
-  constructor(source: Pick<ImportSource, 'importerOptions' | 'skipped'>, keys = new SeenKeys()) {
+  constructor(source: Pick<ImportSource, 'importerOptions' | 'skipped' | 'hasKeyField'>, keys = new SeenKeys()) {
+    // The export of a key-value store has each key once, so it need not fail for its size alone.
+    this.#mayRepeatKeys = source.hasKeyField === true
     this.#skipped = new Map(source.skipped)
     // A scan of Redis may return a key twice, but that replaces nothing.
     this.#keys = source.importerOptions.isRestore ? undefined : keys
@@ -31,14 +34,20 @@ export class ImportLosses {
       const isListed = this.#skipped.has(item.reason) || this.#skipped.size < reasonsMax
       increment(this.#skipped, isListed ? item.reason : 'type other')
     }
-    if (item.kind === 'done' && item.key !== undefined && this.#keys?.add(item.key) === 'unchecked') this.#unchecked++
+    if (item.kind === 'done' && item.key !== undefined) this.#remember(item.key)
     if (item.kind !== 'record') return undefined
     const firsts: string[] = []
     for (const loss of item.losses ?? []) if (increment(this.#changed, loss) === 1) firsts.push(`loses its ${loss}`)
-    const seen = this.#keys?.add(item.record.key)
-    if (seen === 'repeated' && ++this.#repeated === 1) firsts.push('replaces an earlier record with the same key')
-    if (seen === 'unchecked') this.#unchecked++
+    const isRepeated = this.#remember(item.record.key)
+    if (isRepeated && ++this.#repeated === 1) firsts.push('replaces an earlier record with the same key')
     return firsts.join(', and ') || undefined
+  }
+
+  /** Returns whether an earlier record had this key. */
+  #remember(key: Uint8Array): boolean {
+    const seen = this.#keys?.add(key)
+    if (seen === 'unchecked' && this.#mayRepeatKeys) this.#unchecked++
+    return seen === 'repeated'
   }
 
   /** Whether a skipped item is the first with its reason, once it was added. */

@@ -25,6 +25,8 @@ export type SourceItem =
 
 export type ImportSource = AsyncDisposable & {
   readonly importerOptions: Pick<ImporterOptions, 'bucket' | 'isRestore'>
+  /** Whether the user has chosen the field for the keys, which then need not be unique. */
+  readonly hasKeyField?: boolean
   /** The numbers of things that `read` does not visit, although the user may expect them. */
   readonly skipped?: ReadonlyMap<SkipReason, number>
   /** Passes each item to `take`, and waits for it. Ends early when `signal` aborts. */
