@@ -149,6 +149,11 @@ export type TransactRequestOptions = Pick<
   Pick<ReadOptions, 'isStoredForm'> & {
     /** Acquires or releases the lock on the keys' slot. Other requests for the slot wait while it is locked. */
     readonly slotLock?: SlotLock | undefined
+    /**
+     * For a transaction that only reads. If its values are large, it waits for this much memory
+     * (buckets/router/read-memory.ts). If they are even larger, it fails with RESPONSE_LIMIT.
+     */
+    readonly readBytesMax?: number | undefined
   }
 
 /** One node's part in a response. */
@@ -211,7 +216,7 @@ export type WriteResponse = {
   readonly existed?: boolean | undefined
   /** When the value of a put was written. See `ResponseValue`. */
   readonly modifiedAtMs?: number | undefined
-  /** The key's new value, if the write computed it. */
+  /** The key's new value, if the write computed it. Or its encoded state, if an edit has claimed it. */
   readonly value?: Uint8Array | undefined
   readonly expiresAtMs: number | undefined
   readonly receipt: Receipt

@@ -17,7 +17,7 @@ export const codeTables: Readonly<Record<string, readonly string[]>> = {
   'src/node/transport/frame.ts': ['FrameType'],
   'src/model/versions/content-types.ts': ['ContentTypes'],
   'src/model/versions/context.ts': ['Flag'],
-  'src/model/versions/merging/edit.ts': ['editRefusals'],
+  'src/model/versions/merging/edit.ts': ['editRefusals', 'claimSteps'],
   'src/model/versions/merging/edit-codec.ts': ['Flag', 'FieldFlag'],
   'src/model/versions/merging/state-codec.ts': ['Flag'],
   'src/model/versions/mutation.ts': ['kinds'],

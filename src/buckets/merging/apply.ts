@@ -28,6 +28,7 @@ import { versionOf } from '../../model/versions/mutation.ts'
 import { decodeMutation } from '../../model/versions/mutation-codec.ts'
 import { noId } from '../../model/versions/stamp.ts'
 import { add, covers, joinWithDotSet, type VersionSet } from '../../model/versions/version-set.ts'
+import { Claims } from './claims.ts'
 
 /** The edits of a request share the dot of their version. Within the state, each has a counter of its own. */
 const countersPerDot = BucketLimits.combinedWritesMax + 1
@@ -36,9 +37,11 @@ const noDigest = { low: 0, high: 0 }
 export class MergingApplier implements Applier {
   readonly kinds = [FrameKind.edit]
   readonly #writer: KeyWriter
+  readonly #claims: Claims
 
   constructor(writer: KeyWriter) {
     this.#writer = writer
+    this.#claims = new Claims(writer.clock)
   }
 
   readonly #indexOf = (low: number, high: number): number => this.#writer.store.actors.indexOf(low, high)
@@ -102,11 +105,12 @@ export class MergingApplier implements Applier {
       horizonMs: stableMs ?? closedMs,
       isReplicated: stableMs !== undefined,
       valueBytesMax,
+      holder: this.#claims.holderOf(frame.keyHash),
     })
     const outcomes = editor.apply(edits)
     // A string is the code of a refusal. If all edits were refused, there is nothing to store. The
     // exception is a failed SET NX: its client must be able to read the winner's value, which may
-    // not be replicated yet.
+    // not be replicated yet. Likewise, a client that finds no key to claim must not read it later.
     if (outcomes.every((outcome) => typeof outcome === 'string') && !outcomes.includes('PRECONDITION_FAILED')) {
       result.createWith(0, encodeOutcomes(outcomes, noDigest, noBytes))
       return writer.respondWithoutDurability()
@@ -132,6 +136,7 @@ export class MergingApplier implements Applier {
     const sync = writer.mustSync()
     if (!writer.stage(next, bytes, growth, growth <= 0 || isRemoval, sync)) return 'needsSpace'
     store.useCounter(partition, dot.counter)
+    this.#claims.setHolder(frame.keyHash, editor.holder?.id)
     const record = frame.has(RequestFlag.replicated) ? encodeSet(next, actors) : noBytes
     result.createWith(0, encodeOutcomes(outcomes, digest(next, actors), record))
     return writer.respondStaged(0, sync)

@@ -34,7 +34,7 @@ import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.
 import { decodeSet } from '../../engine/storage/portable-record.ts'
 import { Span } from '../../engine/storage/span.ts'
 import { type EditIdentity, noIdentity } from '../../model/versions/merging/edit.ts'
-import { joinEdits, outcomeEnd } from '../../model/versions/merging/edit-codec.ts'
+import { decodeEdits, joinEdits, outcomeEnd } from '../../model/versions/merging/edit-codec.ts'
 import { hasTooManyWrites } from '../../model/versions/merging/state-codec.ts'
 import { bareMutation } from '../../model/versions/mutation.ts'
 import { mutationBytes, writeMutation } from '../../model/versions/mutation-codec.ts'
@@ -103,7 +103,6 @@ class EditBundle implements WriteOwner {
   run(): void {
     this.#number = undefined
     this.#flags = 0
-    this.#origin.reset(this.write.bucket.nonExclusiveNx === true)
     this.write.read(this.write.deadlineMs, (found) => {
       if (!(found instanceof ResponseFrame)) return this.write.fail(found)
       // A degraded read may have missed acknowledged writes. So the client must learn of it, even
@@ -140,6 +139,8 @@ class EditBundle implements WriteOwner {
     const editCount = queue.sent.reduce((sum, request) => sum + request.editCount, 0)
     const coordinator = mayDuplicate ? this.#assignNumber(editCount) : noIdentity
     const mutation = bareMutation('edit', joinEdits(this.write.bucket.valueBytesMax, coordinator, record, writes))
+    const { nonExclusiveNx, nonAtomicMulti } = this.write.bucket
+    this.#origin.reset(nonExclusiveNx === true || (nonAtomicMulti === true && takesClaim(mutation.operand)))
     writeMutation(frame.resizeBody(mutationBytes(mutation)).u8, frame.bodyStart, mutation)
     this.write.holdBuffer(frame)
     this.write.assignDot(nowMs, mayDuplicate)
@@ -197,6 +198,9 @@ class EditBundle implements WriteOwner {
     for (const request of this.queue.sent) this.#edits.respond(request, error)
   }
 }
+
+const takesClaim = (operand: Uint8Array): boolean =>
+  decodeEdits(operand)?.writes.some(({ edit }) => edit.claim?.step === 'take') === true
 
 /** Whether a portable record has no space for further recent writes. */
 function isFull(record: Uint8Array): boolean {

@@ -3,10 +3,11 @@
  * its dot. It chooses by position instead of preferring this node, so that all nodes of a site ask
  * the same replica.
  *
- * With `nonExclusiveNx`, the origin is **sticky**. Say A is the origin, and is only slow or busy.
- * If the bundle went to B too, each could choose another winner. So the bundle waits for A, and
- * moves on only if A fails, falls silent, or reports that it has stalled. But a slow origin looks
- * like one whose response was lost, so the bundle is sent to A again.
+ * With `nonExclusiveNx`, or if a bundle takes a claim, the origin is **sticky**. Say A is the
+ * origin, and is only slow or busy. If the bundle went to B too, each could choose another winner.
+ * So the bundle waits for A, and moves on only if A fails, falls silent, or reports that it has
+ * stalled. But a slow origin looks like one whose response was lost, so the bundle is sent to A
+ * again.
  */
 import { SunwiseError } from '../../base/errors.ts'
 import type { QuorumTracker } from '../../cluster/coordinator/quorum-tracker.ts'

@@ -44,6 +44,7 @@ const refusalTexts: Readonly<Partial<Record<EditRefusal, string>>> = {
     'The key remembers too many numbered writes to take another one. Send the write without a writeId, and do not ' +
     'repeat it. Or keep one writeId, and confirm earlier writes with sequence and openFrom',
   PRECONDITION_FAILED: 'The key exists on the replica that has responded',
+  CONFLICT: 'Another client is renaming the key, or has renamed it',
   TIMEOUT: 'The write reached its replica too late to be applied safely. If this happens often, check the clocks',
 }
 
@@ -110,7 +111,7 @@ class KeyEdit extends ClientRequest<WriteResponse> {
     // one. If a second replica got them too, its duplicate may be the one that counts, and it may
     // lack this edit. So the outcome is unknown.
     if (outcome.isPartial && isHedged) return this.deliver(new SunwiseError('TIMEOUT', unevenHedge), undefined)
-    const { existed, exists, digest, totals } = outcome
+    const { existed, exists, digest, totals, state } = outcome
     const siblings = exists ? 1 : 0
     const confirmation = responses.confirmationOf(result, sharedReplicaMap.at(this.frame.partition))
     const ofWrite = confirmation.receiptFor(ReceiptUse.write, siblings)
@@ -124,7 +125,7 @@ class KeyEdit extends ClientRequest<WriteResponse> {
       siblings,
       existed,
       modifiedAtMs: exists ? responses.wallMs(outcome.modifiedAtMs) : undefined,
-      value: this.#valueOf(totals),
+      value: state === undefined ? this.#valueOf(totals) : responses.copyOf(state),
       expiresAtMs: responses.wallMs(outcome.expiresAtMs),
       receipt,
       totals,

@@ -11,7 +11,8 @@ import type { QuorumList } from '../../cluster/coordinator/quorum-list.ts'
 import type { FoundPage } from '../../cluster/found.ts'
 import { levelCodeOf } from '../../cluster/quorum.ts'
 import { type Confirmation, ReceiptUse } from '../../cluster/receipts.ts'
-import { ClusterLimits } from '../../config.ts'
+import { waitedTooLong } from '../../cluster/request-errors.ts'
+import { ClusterLimits, Limits } from '../../config.ts'
 import { FrameKind } from '../../engine/frames/frame.ts'
 import { RequestFlag } from '../../engine/frames/request-frame.ts'
 import { ResponseFrame } from '../../engine/frames/response-frame.ts'
@@ -57,6 +58,9 @@ import { WholeTransactionScan } from './whole-transaction-scan.ts'
 
 /** Builds a response. The values of `results` are valid only during the call. */
 type Build<Response> = (results: readonly StrongOperationResult[], confirmation: Confirmation) => Response
+
+/** A transaction may read this much without waiting for memory, because the number of requests limits it. */
+const uncountedReadBytesMax = 64 * 1024
 
 const none: readonly number[] = []
 const onlyFirst: readonly number[] = [0]
@@ -261,6 +265,31 @@ export class StrongRequests implements BucketRequests {
   ): void {
     const problem = checkTransaction(bucket, requested, options)
     if (problem !== undefined) return done(problem, undefined)
+    const { readBytesMax, timeoutMs = Limits.timeoutMsDefault, user } = options
+    if (readBytesMax === undefined) return this.#transact(bucket, requested, options, undefined, done)
+    const { clock, readMemory } = this.#parts
+    const deadlineMs = clock.monotonicMs() + timeoutMs
+    const repeat = (release: () => void): void => {
+      const timeLeft = { ...options, timeoutMs: deadlineMs - clock.monotonicMs() }
+      this.#transact(bucket, requested, timeLeft, readBytesMax, (error, response) => {
+        release()
+        done(error, response)
+      })
+    }
+    const expire = (): void => done(waitedTooLong('memory'), undefined)
+    this.#transact(bucket, requested, options, uncountedReadBytesMax, (error, response) => {
+      if (error?.code !== 'RESPONSE_LIMIT') done(error, response)
+      else readMemory.wait(`${bucket.id} ${user}`, readBytesMax, deadlineMs, repeat, expire)
+    })
+  }
+
+  #transact(
+    bucket: ResolvedBucket,
+    requested: readonly TransactOperation[],
+    options: TransactRequestOptions,
+    allowance: number | undefined,
+    done: Callback<TransactionResponse>,
+  ): void {
     const { clock, mutations, responses } = this.#parts
     const kinds = requested.map(({ op }) => op)
     // With one time for all, a record and its index entries expire together.
@@ -277,7 +306,7 @@ export class StrongRequests implements BucketRequests {
         return { op, response: strongWriteResponse(responses, results[index]!, confirmation) }
       }
       return { results: kinds.map(resultOf), receipt: confirmation.receiptFor(ReceiptUse.linearizable, undefined) }
-    }).send(bucket, { writer, slotLock: options.slotLock, operations }, options, done)
+    }).send(bucket, { writer, slotLock: options.slotLock, allowance, operations }, options, done)
   }
 
   runCommandSequence(

@@ -50,7 +50,7 @@ export async function writeAvailable(
 ): Promise<readonly Reply[]> {
   if (run.watched.length > 0) throw needsStrongBucket
   const { router } = client.server.services
-  const contents = await fetchKeys(client, bucket, distinctKeysOf(run.calls), nothingWatched)
+  const contents = await fetchKeys(client, bucket, distinctKeysOf(run.calls), nothingWatched, limit)
   const options = keyspaceOptionsOf(client, limit, (key) => contents.get(key))
   const keyspace = new BlindKeyspace({ ...options, valueBytesMax: bucket.valueBytesMax, ttlMs: bucket.ttlMs })
   const replies = runCommands(keyspace, run)

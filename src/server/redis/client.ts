@@ -9,6 +9,7 @@ import type { ClientSignal, ReadOptions } from '../../model/requests.ts'
 import type { Secret } from '../auth/authenticator.ts'
 import type { Caller } from '../auth/caller.ts'
 import type { BodyMemory } from '../body-memory.ts'
+import type { FairQueue } from '../fair-queue.ts'
 import type { Listener } from '../listener.ts'
 import type { RecordedList } from '../load/load-format.ts'
 import type { ScheduledConnection } from '../scheduler.ts'
@@ -34,6 +35,8 @@ export type RedisServer = {
   readonly scanCursors: ScanCursors
   readonly keyEstimates: KeyEstimates
   readonly heavyWork: HeavyWork
+  /** Each user's large atomic reads, one at a time. The connections limit their number. */
+  readonly largeReads: FairQueue
   /**
    * Bytes of published messages that the other threads have not acknowledged yet. It is divided
    * among the users, so that one user cannot fill the queues between the threads.

@@ -15,7 +15,9 @@
  * runs commands on a local copy of their keys, and collects their changes.
  */
 
+import { waitMsOf } from '../../base/collections/wait-queue.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import { BucketLimits, Limits } from '../../config.ts'
 import { toBytes } from '../../model/redis/binary-text.ts'
 import { encodeCommandSequence, repliesIn, runCommands } from '../../model/redis/command-sequence.ts'
 import { Keyspace, type KeyspaceOptions } from '../../model/redis/keyspace.ts'
@@ -39,7 +41,7 @@ import {
   type WorkLimit,
 } from './data-run.ts'
 import { ensureBucket, findBucket } from './databases.ts'
-import { notWritten, refusalOf } from './errors.ts'
+import { notWritten, refusalOf, StoreRefusal } from './errors.ts'
 import { writeMerging } from './merging-writes.ts'
 import { readOptionsOf, writeOptionsOf } from './store-options.ts'
 
@@ -53,16 +55,38 @@ export function runInSlot(client: RedisClient, run: DataRun, done: Replied): voi
   // fails as a whole. In a pipeline only the first command fails, and the caller runs the others
   // again.
   attempt(client, run, 'light', (replies) => {
-    if (!isTooMuchWork(run, replies)) return done(replies)
-    client.server.heavyWork
-      .run(client, () => new Promise<readonly Reply[] | Refusal>((resolve) => attempt(client, run, 'full', resolve)))
-      .catch(refusalOf)
-      .then((result) => {
-        if (!isTooMuchWork(run, result)) done(result)
-        else done(run.mayStop ? [tooMuchWork] : tooMuchWork)
-      })
+    const isLarge = isLargeRead(run, replies)
+    if (!isLarge && !isTooMuchWork(run, replies)) return done(replies)
+    const running = isLarge ? readLarge(client, run) : runHeavy(client, run)
+    running.catch(refusalOf).then((result) => {
+      if (!isTooMuchWork(run, result)) done(result)
+      else done(run.mayStop ? [tooMuchWork] : tooMuchWork)
+    })
   })
 }
+
+const runHeavy = (client: RedisClient, run: DataRun): Promise<readonly Reply[] | Refusal> =>
+  client.server.heavyWork.run(client, () => new Promise((resolve) => attempt(client, run, 'full', resolve)))
+
+/**
+ * Say 200 clients each send an MGET of 8 MB, and read their replies more slowly than the store
+ * produces them. Most replies would find no memory, and be dropped. So each read first waits until
+ * its reply would fit. It waits outside the queue of heavy work, which slow clients must not block.
+ */
+function readLarge(client: RedisClient, run: DataRun): Promise<readonly Reply[] | Refusal> {
+  const { admission } = client.server.services
+  const user = client.caller?.name ?? ''
+  const fits = (): boolean => admission.admitsResponse(user, BucketLimits.transactionResponseBytesMax)
+  return client.server.largeReads.run(user, async () => {
+    // If the wait ends in vain, the command still runs, because its reply may be small.
+    await admission.responseQueue.reserve(user, fits, waitMsOf(Limits.timeoutMsDefault), client.closed).catch(() => {})
+    return runHeavy(client, run)
+  })
+}
+
+/** Whether the values were too large for the light attempt to fetch (`fetchKeys`). */
+const isLargeRead = ({ calls }: DataRun, replies: readonly Reply[] | Refusal): boolean =>
+  replies instanceof StoreRefusal && replies.error.code === 'RESPONSE_LIMIT' && !calls.some(isWriteCall)
 
 const isTooMuchWork = ({ calls }: DataRun, replies: readonly Reply[] | Refusal): boolean =>
   !(replies instanceof Refusal) && replies.length === 0 && calls.length > 0
@@ -97,7 +121,7 @@ function read(client: RedisClient, bucket: ResolvedBucket, run: DataRun, limit: 
       done(response === undefined ? refusalOf(error) : runReads(client, run, limit, () => contentIn(response))),
     )
   }
-  fetchKeys(client, bucket, keys, watched, calls[0]?.reserve).then(
+  fetchKeys(client, bucket, keys, watched, limit, calls[0]?.reserve).then(
     (contents) => done(runReads(client, run, limit, (key) => contents.get(key))),
     (thrown) => done(refusalOf(thrown)),
   )

@@ -11,6 +11,7 @@ import type { DataCommand } from '../../model/redis/command.ts'
 import { unitsMaxOf } from '../../model/redis/command-sequence.ts'
 import { type KeyspaceOptions, replyTooLarge } from '../../model/redis/keyspace.ts'
 import type { Refusal, Reply } from '../../model/redis/reply.ts'
+import { WorkCost } from '../../model/redis/work.ts'
 import type {
   Callback,
   CheckOperation,
@@ -84,12 +85,16 @@ export function keyspaceOptionsOf(
   return { nowMs: clock.epochMs(), valueBytesMax, seed: newSeed(), contentOf, unitsMax: unitsMaxOf(limit === 'full') }
 }
 
-/** Reads keys. The read is atomic if they share a slot and fit into one transaction. */
+/**
+ * Reads keys. The read is atomic if they share a slot and fit into one transaction. With the `light`
+ * limit, it then rejects with RESPONSE_LIMIT instead of fetching values that are too much work.
+ */
 export async function fetchKeys(
   client: RedisClient,
   bucket: ResolvedBucket,
   keys: readonly string[],
   watched: readonly Watched[],
+  limit: WorkLimit,
   reserve?: ReadOptions['reserve'],
 ): Promise<Map<string, Content | undefined>> {
   const { router } = client.server.services
@@ -103,8 +108,9 @@ export async function fetchKeys(
     // operations. Its ETag is compared below instead.
     const checks = checksOf(watched.filter(({ key }) => !keys.includes(key)))
     const operations = [...keys.map((key) => ({ op: 'get', key: toBytes(key) }) as const), ...checks]
+    const readBytesMax = limit === 'light' ? RedisLimits.lightWorkUnitsMax / WorkCost.byte : undefined
     const { results } = await settled<TransactionResponse>((done) =>
-      router.transact(bucket, operations, readOptionsOf(client), done),
+      router.transact(bucket, operations, { ...readOptionsOf(client), readBytesMax }, done),
     )
     for (const [index, key] of keys.entries()) {
       const { response } = results[index] as { readonly response: ReadResponse }

@@ -1,6 +1,6 @@
 /** Turns the errors of the store into Redis errors. Clients act on the first word. */
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
-import { Refusal } from '../../model/redis/reply.ts'
+import { Refusal, type Reply } from '../../model/redis/reply.ts'
 
 export const crossSlot = new Refusal("CROSSSLOT Keys in request don't hash to the same slot")
 
@@ -39,6 +39,13 @@ function wordOf({ code, outcome, retryable }: SunwiseError): string {
  */
 export const notWritten = ({ code, message, cause }: SunwiseError): SunwiseError =>
   new SunwiseError(code, message, { outcome: 'none', cause })
+
+/**
+ * Returns the reply of a command that only reads. Its request may have failed with an unknown
+ * outcome, such as a timeout, but the command cannot have changed anything.
+ */
+export const replyOfRead = (reply: Reply): Reply =>
+  reply instanceof StoreRefusal && reply.error.outcome !== 'none' ? new StoreRefusal(notWritten(reply.error)) : reply
 
 /** Returns the reply for whatever a command has thrown. Anything unexpected is an INTERNAL error. */
 export function refusalOf(thrown: unknown): Refusal {

@@ -5,12 +5,14 @@
  * If the commands cannot share their edits, a pipeline is cut short, and the caller runs the rest
  * in another request. A MULTI cannot be cut, so it is refused.
  */
+import { noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { toBytes } from '../../model/redis/binary-text.ts'
 import { runCommands } from '../../model/redis/command-sequence.ts'
-import type { Reply } from '../../model/redis/reply.ts'
+import type { Refusal, Reply } from '../../model/redis/reply.ts'
 import type { ResolvedBucket, WriteResponse } from '../../model/requests.ts'
-import { type Edit, removesValues } from '../../model/versions/merging/edit.ts'
+import { DefaultType } from '../../model/versions/content-types.ts'
+import { type Edit, noEdit, removesValues } from '../../model/versions/merging/edit.ts'
 import type { Content } from '../../model/versions/mutation.ts'
 import { settled } from '../../os/settled.ts'
 import type { RedisClient } from './client.ts'
@@ -25,7 +27,7 @@ import {
   type WorkLimit,
 } from './data-run.ts'
 import { refusalOf } from './errors.ts'
-import { isIfAbsent, MergingKeyspace, needsOneOrder } from './merging-keyspace.ts'
+import { dropsTotal, isIfAbsent, MergingKeyspace, needsOneOrder } from './merging-keyspace.ts'
 import { writeInParts } from './parts.ts'
 import { expiryOptionsOf, writeOptionsOf } from './store-options.ts'
 
@@ -43,7 +45,7 @@ export async function writeMerging(
   if (!mayStop && run.calls.length > 1 && run.calls.some(({ command, args }) => isIfAbsent(command, args)))
     throw needsOneOrder('A MULTI with SET NX', bucket.name, 'Or send SET NX by itself')
   const calls = mayStop ? untilReadAfterWrite(run.calls) : run.calls
-  const contents = await fetchKeys(client, bucket, distinctKeysOf(calls), nothingWatched)
+  const contents = await fetchKeys(client, bucket, distinctKeysOf(calls), nothingWatched, limit)
   const options = keyspaceOptionsOf(client, limit, (key) => contents.get(key))
   dropExpired(contents, options.nowMs)
   const keyspace = new MergingKeyspace(options, bucket)
@@ -52,13 +54,7 @@ export async function writeMerging(
   const { edits } = keyspace
   const cutAt = cutPositionOf(keyspace, calls.length, mayStop)
   if (cutAt !== undefined) return writeMerging(client, bucket, firstOf(run, cutAt), limit)
-  if (keyspace.dropsTotalAt !== undefined || (!mayStop && removesReadValue(calls, edits))) {
-    throw needsOneOrder(
-      'A MULTI that reads a key and then removes or replaces a value of it',
-      bucket.name,
-      'To drain a counter here, GET it and then DECRBY that amount, or use HGET and HINCRBY for a field',
-    )
-  }
+  if (keyspace.dropsTotalAt !== undefined || (!mayStop && removesReadValue(calls, edits))) throw removesRead(bucket)
   try {
     await writeInParts(client, edits, async ([key, edit]) => {
       const { totals } = await storeEdit(client, bucket, key, edit)
@@ -119,6 +115,54 @@ export function removesReadValue(calls: readonly DataCall[], edits: Edits): bool
   const readKeys = distinctKeysOf(beforeLastWrite.filter((call) => !isWriteCall(call)))
   return edits.some(([key, edit]) => removesValues(edit) && readKeys.includes(key))
 }
+
+const removesRead = ({ name }: ResolvedBucket): Refusal =>
+  needsOneOrder(
+    'A MULTI that reads a key and then removes or replaces a value of it',
+    name,
+    'To drain a counter here, GET it and then DECRBY that amount, or use HGET and HINCRBY for a field',
+  )
+
+/**
+ * Applies the rule of `removesReadValue` to a MULTI that will run command by command, such as
+ * `HGETALL hits`, `DEL hits`, `INCR rounds`.
+ * @throws Refusal
+ */
+export function checkRemovesNothingRead(client: RedisClient, bucket: ResolvedBucket, calls: readonly DataCall[]): void {
+  const lastUses = new Map(calls.flatMap(({ keys }, index) => keys.map((key) => [key, index] as const)))
+  const readKeys = new Set<string>()
+  const increments = new Map<string, Map<string, number[]>>()
+  for (const [index, call] of calls.entries()) {
+    const matters = (key: string): boolean => lastUses.get(key)! > index || readKeys.has(key) || increments.has(key)
+    if (!isWriteCall(call)) for (const key of call.keys) readKeys.add(key)
+    if (!isWriteCall(call) || !call.keys.some(matters)) continue
+    for (const [key, edit] of editsOf(client, bucket, call)) {
+      const counters = increments.get(key) ?? new Map<string, number[]>()
+      const isRead = readKeys.has(key) || dropsTotal(counters, edit.clears ? 'all' : [...edit.fields])
+      if (isRead && removesValues(edit) && !edit.ifAbsent) throw removesRead(bucket)
+      for (const name of counterNamesOf(edit)) increments.set(key, counters.set(name, [index]))
+    }
+  }
+}
+
+const counterNamesOf = ({ fields }: Edit): string[] =>
+  [...fields.keys()].filter((name) => fields.get(name)!.amount !== undefined)
+
+/** Returns the edits that a command may make, without reading its keys. */
+function editsOf(client: RedisClient, bucket: ResolvedBucket, { command, args }: DataCall): Edits {
+  // RENAME replaces its destination. From its source, it removes only what it has moved.
+  if (command.acrossSlots === 'move') return [[args[2]!, { ...noEdit, clears: true }]]
+  // An EXPIRE with a time in the past deletes only a key that exists.
+  const content = command.group === 'generic' ? anyContent : undefined
+  const keyspace = new MergingKeyspace(
+    keyspaceOptionsOf(client, 'full', () => content),
+    bucket,
+  )
+  keyspace.run(command, args)
+  return keyspace.edits
+}
+
+const anyContent: Content = { value: noBytes, contentType: DefaultType.text, expiresAtMs: 0 }
 
 function storeEdit(client: RedisClient, bucket: ResolvedBucket, key: string, edit: Edit): Promise<WriteResponse> {
   const options = { ...writeOptionsOf(client), ...expiryOptionsOf(edit.expiresAtMs) }

@@ -11,25 +11,37 @@
  *
  * In a strong bucket, step 1 locks the source's slot until step 3, as a script does
  * (model/versions/strong/slot-locks.ts). So a concurrent write of `old` waits, and then finds no
- * key. The lock can expire, and therefore the delete also requires the ETag that was read. A merging
- * bucket has neither locks nor conditions, so step 3 can remove a write that step 1 did not see.
+ * key. The lock can expire, and therefore the delete also requires the ETag that was read.
+ *
+ * In a merging bucket, step 1 claims the source at its origin (`Claim` in
+ * model/versions/merging/edit.ts), so that another RENAME of `old` in this site waits. Other writes
+ * continue, and stay in `old`, because step 3 removes only what step 1 has read.
  */
+import { setTimeout } from 'node:timers/promises'
+import { backoffDelay } from '../../base/backoff.ts'
+import { noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { editOf } from '../../buckets/merging/values.ts'
-import { levelCodeOf } from '../../cluster/quorum.ts'
+import { editOf, mergedVersions } from '../../buckets/merging/values.ts'
+import { waitedTooLong } from '../../cluster/request-errors.ts'
+import { wallMsOf } from '../../cluster/time/store-clock.ts'
+import { Limits } from '../../config.ts'
 import { toBytes } from '../../model/redis/binary-text.ts'
 import type { Args } from '../../model/redis/command.ts'
 import { noSuchKey } from '../../model/redis/commands/keys.ts'
 import { ok, Refusal, type Reply } from '../../model/redis/reply.ts'
 import type {
+  ETag,
   ReadResponse,
   ResolvedBucket,
   ResponseValue,
   TransactionResponse,
   TransactOperation,
   TransactRequestOptions,
-  WriteOperation,
+  WriteRequestOptions,
+  WriteResponse,
 } from '../../model/requests.ts'
+import { type Claim, type Edit, noEdit } from '../../model/versions/merging/edit.ts'
+import { withoutValues } from '../../model/versions/merging/observed.ts'
 import { bareMutation } from '../../model/versions/mutation.ts'
 import { countDropped } from '../../os/free-memory.ts'
 import { settled } from '../../os/settled.ts'
@@ -37,6 +49,7 @@ import { checkStillAllowed } from './calls.ts'
 import type { RedisClient } from './client.ts'
 import { checkAllowsNonAtomic, findBucket } from './databases.ts'
 import { crossSlot, notWritten, refusalOf } from './errors.ts'
+import { slotOf } from './slots.ts'
 import { expiryOptionsOf, readOptionsOf, writeOptionsOf } from './store-options.ts'
 
 /**
@@ -44,6 +57,11 @@ import { expiryOptionsOf, readOptionsOf, writeOptionsOf } from './store-options.
  * value, so a user could otherwise fill the memory with many short commands.
  */
 export const lightValueBytesMax = 64 * 1024
+
+/** The delays between the attempts to claim a key of a merging bucket. */
+const claimRetryMs = { first: 2, max: 50 }
+
+type StoredValue = Pick<ResponseValue, 'value' | 'contentType' | 'expiresAtMs'>
 
 const sourceChanged = new Refusal(
   'UNKNOWN RENAME copied the key, but did not delete it, because another client changed it meanwhile. Read both keys',
@@ -69,27 +87,43 @@ abstract class Rename {
   protected readonly client: RedisClient
   protected readonly bucket: ResolvedBucket
   protected readonly source: Uint8Array
-  readonly #destination: Uint8Array
+  protected readonly destination: Uint8Array
+  protected readonly hasLowerDestination: boolean
+  /** The id of the attempt's locks, or of its claim. */
+  protected readonly id = Math.floor(Math.random() * Number.MAX_SAFE_INTEGER)
   readonly #isSameKey: boolean
 
   constructor(client: RedisClient, bucket: ResolvedBucket, from: string, to: string) {
     this.client = client
     this.bucket = bucket
     this.source = toBytes(from)
-    this.#destination = toBytes(to)
+    this.destination = toBytes(to)
+    this.hasLowerDestination = slotOf(to) < slotOf(from)
     this.#isSameKey = from === to
   }
 
-  protected abstract readSource(): Promise<ReadResponse>
-  /** Returns the write that replaces a key's value by this one. */
-  protected abstract replacementOf(stored: ResponseValue): Omit<WriteOperation, 'key'>
-  protected abstract deleteSource(read: ReadResponse): Promise<unknown>
+  /** Reads the source, and makes other renames of it wait. */
+  protected abstract takeSource(): Promise<StoredValue | undefined>
+  protected abstract copy(stored: StoredValue): Promise<unknown>
+  protected abstract deleteSource(): Promise<unknown>
+  /**
+   * Releases the locks or the claim that the attempt may still hold, also for a client that has
+   * disconnected. If that fails, they expire.
+   */
+  protected abstract release(): void
 
   /** Returns undefined, and changes nothing, if the value is larger than `valueBytesMax`. */
   async run(valueBytesMax: number): Promise<Reply | undefined> {
+    try {
+      return await this.#move(valueBytesMax)
+    } finally {
+      this.release()
+    }
+  }
+
+  async #move(valueBytesMax: number): Promise<Reply | undefined> {
     checkStillAllowed(this.client, 'write')
-    const read = await this.readSource().catch((error: SunwiseError) => Promise.reject(notWritten(error)))
-    const [stored] = read.values
+    const stored = await this.takeSource().catch((error: SunwiseError) => Promise.reject(notWritten(error)))
     if (stored === undefined) return noSuchKey
     if (this.#isSameKey) return ok
     if (stored.value.length > valueBytesMax) {
@@ -97,31 +131,18 @@ abstract class Rename {
       return undefined
     }
     checkStillAllowed(this.client, 'write')
-    await this.#copy(stored)
+    await this.copy(stored)
     try {
       checkStillAllowed(this.client, 'write')
-      await this.deleteSource(read)
+      await this.deleteSource()
       return ok
     } catch (thrown) {
       return this.#replyAfterCopy(stored, thrown)
     }
   }
 
-  #copy(stored: ResponseValue): Promise<unknown> {
-    const { client, bucket } = this
-    const options = {
-      ...writeOptionsOf(client),
-      ...expiryOptionsOf(stored.expiresAtMs),
-      contentType: stored.contentType,
-      // The keys may be in different logs, and a power cut must not keep the delete but lose the copy.
-      durability: 'sync',
-    } as const
-    const write = { ...this.replacementOf(stored), key: this.#destination, options }
-    return settled((done) => client.server.services.router.mutate(bucket, write, done))
-  }
-
   /** Returns the reply if the delete has failed. It is never TRYAGAIN, because the destination has changed. */
-  #replyAfterCopy({ expiresAtMs = Number.POSITIVE_INFINITY }: ResponseValue, thrown: unknown): Reply {
+  #replyAfterCopy({ expiresAtMs = Number.POSITIVE_INFINITY }: StoredValue, thrown: unknown): Reply {
     if (thrown instanceof SunwiseError && thrown.code === 'PRECONDITION_FAILED') {
       // A source that has only expired needs no delete, and its copy has expired too.
       const isGone = thrown.extra?.['etag'] === undefined
@@ -132,69 +153,113 @@ abstract class Rename {
 }
 
 class StrongRename extends Rename {
-  readonly #lockId = Math.floor(Math.random() * Number.MAX_SAFE_INTEGER)
-  #mayHoldLock = false
+  /** The keys whose slots this attempt may have locked. */
+  readonly #locked = new Set<Uint8Array>()
+  #etag: ETag | undefined
 
-  override async run(valueBytesMax: number): Promise<Reply | undefined> {
-    try {
-      return await super.run(valueBytesMax)
-    } finally {
-      if (this.#mayHoldLock) this.#releaseLock()
-    }
+  protected async takeSource(): Promise<StoredValue | undefined> {
+    const { source, destination } = this
+    // Say `RENAME a b` runs beside `RENAME b a`. If each locked its source first, each would wait
+    // for the other to write its destination. So both begin with the lower slot.
+    if (this.hasLowerDestination) await this.#transact({ op: 'check', key: destination, options: {} }, 'acquire')
+    const { results } = await this.#transact({ op: 'get', key: source }, 'acquire')
+    const { values, etag } = (results[0] as { readonly response: ReadResponse }).response
+    this.#etag = etag
+    return values[0]
   }
 
-  protected async readSource(): Promise<ReadResponse> {
-    this.#mayHoldLock = true
-    const { results } = await this.#transact({ op: 'get', key: this.source }, readOptionsOf(this.client), 'acquire')
-    return (results[0] as { readonly response: ReadResponse }).response
+  protected copy({ value, contentType, expiresAtMs }: StoredValue): Promise<unknown> {
+    const options = { ...expiryOptionsOf(expiresAtMs), contentType }
+    return this.#transact({ op: 'put', key: this.destination, value, options }, 'release')
   }
 
-  protected replacementOf({ value }: ResponseValue): Omit<WriteOperation, 'key'> {
-    return { op: 'put', value }
+  protected deleteSource(): Promise<unknown> {
+    return this.#transact({ op: 'delete', key: this.source, options: { ifMatch: [this.#etag!] } }, 'release')
   }
 
-  protected async deleteSource({ etag }: ReadResponse): Promise<void> {
-    const operation = { op: 'delete', key: this.source, options: { ifMatch: [etag!] } } as const
-    await this.#transact(operation, writeOptionsOf(this.client), 'release')
-    this.#mayHoldLock = false
+  protected release(): void {
+    for (const key of this.#locked)
+      this.#transact({ op: 'check', key, options: {} }, 'release', { user: this.client.caller?.name }).catch(() => {})
   }
 
-  /** Also runs for a client that has disconnected. If the request fails, the lock expires. */
-  #releaseLock(): void {
-    const operation = { op: 'check', key: this.source, options: {} } as const
-    this.#transact(operation, { user: this.client.caller?.name }, 'release').catch(() => {})
-  }
-
-  #transact(
+  async #transact(
     operation: TransactOperation,
-    own: TransactRequestOptions,
     lock: 'acquire' | 'release',
+    own: TransactRequestOptions = (lock === 'acquire' ? readOptionsOf : writeOptionsOf)(this.client),
   ): Promise<TransactionResponse> {
-    const options = { ...own, slotLock: { id: this.#lockId, ends: lock === 'release' } }
-    return settled((done) => this.client.server.services.router.transact(this.bucket, [operation], options, done))
+    const { router } = this.client.server.services
+    const options = { ...own, slotLock: { id: this.id, ends: lock === 'release' } }
+    if (lock === 'acquire') this.#locked.add(operation.key)
+    const response = await settled<TransactionResponse>((done) =>
+      router.transact(this.bucket, [operation], options, done),
+    )
+    if (lock === 'release') this.#locked.delete(operation.key)
+    return response
   }
 }
 
 class MergingRename extends Rename {
-  protected readSource(): Promise<ReadResponse> {
-    const { client, bucket } = this
-    // One replica may lack acknowledged writes, which the delete would then remove.
-    const r = levelCodeOf(bucket.r) === 1 ? 'prefer-quorum' : bucket.r
-    // The stored form would turn the JSON values of a map into strings.
-    const options = { ...readOptionsOf(client), isStoredForm: false, r } as const
-    return settled((done) => client.server.services.router.get(bucket, this.source, options, done))
+  #mayHoldClaim = false
+  #state: Uint8Array = noBytes
+
+  protected async takeSource(): Promise<StoredValue | undefined> {
+    const { clock } = this.client.server.services
+    const state = await this.#take()
+    // The time 0 keeps a value that has expired since the claim. Its copy then expires at once.
+    const [stored] = (state && mergedVersions({ versions: [{ tombstone: false, value: state }] }, 0)) ?? []
+    this.#state = state ?? noBytes
+    return stored && { ...stored, expiresAtMs: wallMsOf(clock, stored.expiresAtMs) }
+  }
+
+  /**
+   * Returns the state of the source once no other client has a claim, or undefined if it has no
+   * value. The request cannot wait at the replica, because the key's other edits travel with it.
+   */
+  async #take(): Promise<Uint8Array | undefined> {
+    const { client } = this
+    const { clock } = client.server.services
+    const deadlineMs = clock.monotonicMs() + (client.timeoutMs ?? Limits.timeoutMsDefault)
+    for (let failures = 0; clock.monotonicMs() < deadlineMs; failures++) {
+      checkStillAllowed(client, 'write')
+      try {
+        this.#mayHoldClaim = true
+        return (await this.#claim('take', writeOptionsOf(client))).value
+      } catch (thrown) {
+        if (!(thrown instanceof SunwiseError)) throw thrown
+        this.#mayHoldClaim = thrown.outcome !== 'none'
+        if (thrown.code === 'PRECONDITION_FAILED') return undefined
+        if (thrown.code !== 'CONFLICT') throw thrown
+      }
+      await setTimeout(backoffDelay(claimRetryMs, failures) * (0.5 + Math.random()))
+    }
+    throw waitedTooLong('other requests')
   }
 
   /** Sends an edit, because the size limit of a put counts the escapes of binary fields in the JSON. */
-  protected replacementOf({ value, contentType }: ResponseValue): Omit<WriteOperation, 'key'> {
+  protected copy({ value, contentType, expiresAtMs }: StoredValue): Promise<unknown> {
     const hasExpiry = true
     const edit = editOf({ ...bareMutation('put', value), contentType }, hasExpiry)
     if (edit instanceof SunwiseError) throw edit
-    return { op: 'edit', edit }
+    // The keys may be in different logs, and a power cut must not keep the delete but lose the copy.
+    const options = { ...writeOptionsOf(this.client), ...expiryOptionsOf(expiresAtMs), durability: 'sync' } as const
+    return this.#edit(this.destination, edit, options)
   }
 
-  protected deleteSource(): Promise<unknown> {
-    const write = { op: 'delete', key: this.source, options: writeOptionsOf(this.client) } as const
-    return settled((done) => this.client.server.services.router.mutate(this.bucket, write, done))
+  protected async deleteSource(): Promise<void> {
+    await this.#claim('remove', writeOptionsOf(this.client), withoutValues(this.#state))
+    this.#mayHoldClaim = false
+  }
+
+  protected release(): void {
+    if (this.#mayHoldClaim) this.#claim('release', { user: this.client.caller?.name }).catch(() => {})
+  }
+
+  #claim(step: Claim['step'], options: WriteRequestOptions, observed: Uint8Array = noBytes): Promise<WriteResponse> {
+    return this.#edit(this.source, { ...noEdit, claim: { id: this.id, step, observed } }, options)
+  }
+
+  #edit(key: Uint8Array, edit: Edit, options: WriteRequestOptions): Promise<WriteResponse> {
+    const { router } = this.client.server.services
+    return settled((done) => router.mutate(this.bucket, { op: 'edit', key, edit, options }, done))
   }
 }

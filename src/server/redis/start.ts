@@ -3,6 +3,7 @@
  * (connection.ts), and the state that they share. ../protocols.ts loads this file.
  */
 import { ThreadLimits } from '../../config.ts'
+import { FairQueue } from '../fair-queue.ts'
 import { Listener } from '../listener.ts'
 import type { ProtocolServer, Services } from '../services.ts'
 import { SharedBudget } from '../shared-budget.ts'
@@ -42,6 +43,7 @@ export function createServer(services: Services): ProtocolServer {
     scanCursors: new ScanCursors(services.broadcasts),
     keyEstimates: new KeyEstimates(services),
     heavyWork: new HeavyWork(),
+    largeReads: new FairQueue({ userCapacity: 1 }),
     publishing: new SharedBudget(ThreadLimits.broadcastQueueBytesMax),
     commands,
   }

@@ -262,7 +262,8 @@ test('Redis connection: the replies to writes are limited too', async () => {
   assert.equal(((await client.call('GETEX', 'k')) as string).length, 1_000_000)
   harness.admission.buffers.reserve('', harness.admission.buffers.max - 1000)
   assert.match(errorIn(await client.call('GETEX', 'k')), /^UNKNOWN The command has run/)
-  assert.match(errorIn((await pipeline(client, 'MULTI', 'GET k', 'EXEC'))[2]), /^UNKNOWN The command has run/)
+  assert.match(errorIn((await pipeline(client, 'MULTI', 'GETEX k', 'EXEC'))[2]), /^UNKNOWN The command has run/)
+  assert.match(errorIn((await pipeline(client, 'MULTI', 'GET k', 'EXEC'))[2]), /^TRYAGAIN Too many large replies/)
   assert.equal(await client.call('DEL', 'k'), 1)
 })
 

@@ -147,25 +147,97 @@ test('RENAME across slots is refused in a script, which must stay atomic (slow)'
   assert.deepEqual(await client.call('MGET', 's1', 's2'), ['v', null])
 })
 
-test('RENAME in a strong bucket: concurrent increments and renames lose nothing, and count nothing twice', async () => {
-  const targets: string[] = []
-  await Promise.all(
-    numbered('worker', 4).map(async (worker) => {
-      using client = await connect(strong)
-      for (const target of numbered(`${worker}:`, 10)) {
-        await client.call('INCR', 'hot')
-        const reply = await client.call('RENAME', 'hot', target)
-        if (reply === 'OK') targets.push(target)
-        else assert.equal(errorOf(reply), 'ERR no such key')
-      }
-    }),
-  )
-  using client = await connect(strong)
-  const counts = (await client.call('MGET', 'hot', ...targets)) as Resp[]
-  assert.equal(
-    counts.reduce((sum: number, count) => sum + Number(count), 0),
-    40,
-  )
+/** Runs `work` on several connections at once. They are all open before the first starts. */
+async function onEach<Result>(
+  database: number,
+  count: number,
+  work: (client: RespClient, index: number) => Promise<Result>,
+): Promise<Result[]> {
+  const clients = await Promise.all(Array.from({ length: count }, () => connect(database)))
+  return Promise.all(clients.map(work)).finally(() => {
+    for (const client of clients) client.close()
+  })
+}
+
+const sumOf = (counts: readonly Resp[]): number => counts.reduce((sum: number, count) => sum + Number(count), 0)
+const noSuchKey = { error: 'ERR no such key' }
+
+for (const [kind, database] of Object.entries({ strong, merging })) {
+  for (const [write, read] of [
+    ['INCR KEY', 'GET KEY'],
+    ['HINCRBY KEY n 1', 'HGET KEY n'],
+    ['HSET KEY NEW 1', 'HLEN KEY'],
+    ['SADD KEY NEW', 'SCARD KEY'],
+  ] as const) {
+    const [hot] = write.split(' ') as [string]
+    test(`RENAME in a ${kind} bucket: beside ${hot} and other renames, each write counts once (slow)`, async () => {
+      const keys = [hot]
+      let [writes, collectors] = [0, 2]
+      await onEach(database, 5, async (client, index) => {
+        if (index < 2) {
+          for (const target of numbered(`${hot}:${index}:`, 8)) {
+            keys.push(target)
+            const reply = await client.call('RENAME', hot, target)
+            if (reply !== 'OK') assert.deepEqual(reply, noSuchKey)
+          }
+          collectors--
+        }
+        while (index >= 2 && collectors > 0 && writes < 2000)
+          assert.equal(typeof (await lastOf(client, write.replace('KEY', hot).replace('NEW', `${++writes}`))), 'number')
+      })
+      using client = await connect(database)
+      assert.equal(sumOf(await run(client, keys.map((key) => read.replace('KEY', key)).join(', '))), writes)
+    })
+  }
+
+  test(`RENAME in a ${kind} bucket: one of four workers claims a job, and only it has a copy`, async () => {
+    using client = await connect(database)
+    const mine = numbered('mine:', 4)
+    await run(client, 'SET job 7, SET mine:0 0, SET mine:1 0, SET mine:2 0, SET mine:3 0')
+    const replies = await onEach(database, 4, (worker, index) => worker.call('RENAME', 'job', mine[index]!))
+    const winner = replies.indexOf('OK')
+    assert.deepEqual(replies.toSpliced(winner, 1), [noSuchKey, noSuchKey, noSuchKey])
+    assert.deepEqual(await client.call('MGET', 'job', ...mine), [null, ...['0', '0', '0', '0'].with(winner, '7')])
+  })
+
+  test(`RENAME in a ${kind} bucket: renames in a circle all succeed, and leave a value`, async () => {
+    using client = await connect(database)
+    for (const keys of [numbered('pair', 2), numbered('circle', 3)]) {
+      for (const key of keys) await client.call('SET', key, key)
+      const replies = await onEach(database, keys.length, (each, at) =>
+        each.call('RENAME', keys[at]!, keys.at(at - 1)!),
+      )
+      assert.deepEqual(new Set(replies), new Set(['OK']))
+      const left = ((await client.call('MGET', ...keys)) as Resp[]).filter((value) => value !== null)
+      assert.ok(left.length > 0 && new Set(left).size === left.length, `These values are left: ${left}`)
+    }
+  })
+}
+
+test('A MULTI that is not atomic may not remove what it has read from a merging bucket', async () => {
+  using client = await connect(merging)
+  const exec = (lines: string) => lastOf(client, `MULTI, INCR rounds, ${lines}, EXEC`)
+  await client.call('HSET', 'd', 'n', 5)
+  for (const lines of [
+    'HGETALL d, DEL d',
+    'HGET d n, HDEL d n',
+    'HGET d n, HSET d n 0',
+    'HGET d n, EXPIRE d 0',
+    'HGET d n, RENAME rounds d',
+    'HINCRBY d n 1, HINCRBY d m 1, HDEL d n',
+    'HINCRBY d n 1, MSET other 1 d 1',
+    `HGETALL d, SELECT ${strong}, GET d, SELECT ${merging}, UNLINK other d`,
+  ]) {
+    assert.match(errorOf(await exec(lines)), /^ERR A MULTI that reads a key and then removes/, lines)
+    assert.deepEqual(await run(client, 'HGETALL d, EXISTS rounds'), [['n', '5'], 0], lines)
+  }
+  for (const lines of [
+    'HGET d n, HINCRBY d n -5, EXPIRE d 100',
+    'HINCRBY d n 1, HDEL d m',
+    `SELECT ${strong}, GET d, SELECT ${merging}, HSET d n 1`,
+    'HGETALL d, RENAME d batch, HGETALL batch, DEL other',
+  ])
+    assert.match(JSON.stringify(await exec(lines)), /^\[(?!.*error)/, lines)
 })
 
 type Step = 'get' | 'put' | 'delete' | 'check'
@@ -184,8 +256,7 @@ async function startFake(source: Source, onStep: (step: Step) => SunwiseError | 
     const response = { results: [{ response: { values: [source], etag: 'read' } }] } as never
     void Promise.resolve(onStep(step as Step)).then((error) => done(error, error ? undefined : response))
   }
-  const router: Pick<DataRequests, 'mutate' | 'transact'> = {
-    mutate: (_bucket, { op, key, options }, done) => respond(op, `${textOf(key)} ${options?.durability}`, done),
+  const router: Pick<DataRequests, 'transact'> = {
     transact: (_bucket, [operation], { slotLock }, done) => {
       if (operation!.op === 'delete') assert.deepEqual(operation!.options?.ifMatch, ['read'])
       respond(operation!.op, `${textOf(operation!.key)} ${slotLock!.ends ? 'unlock' : 'lock'}`, done)
@@ -196,7 +267,7 @@ async function startFake(source: Source, onStep: (step: Step) => SunwiseError | 
 }
 
 const small = { value: toBytes('v') }
-const [get, put, remove, release] = ['get a lock', 'put b sync', 'delete a unlock', 'check a unlock'] as const
+const [get, put, remove, release] = ['get b lock', 'put a unlock', 'delete b unlock', 'check b unlock'] as const
 
 test('RENAME deletes only after its copy, always unlocks, and says whether it has changed a key', async () => {
   const timeout = new SunwiseError('TIMEOUT', 'Too slow', { outcome: 'unknown' })
@@ -217,8 +288,21 @@ test('RENAME deletes only after its copy, always unlocks, and says whether it ha
   ] as const) {
     await using harness = await startFake(source, (step) => (step === failing ? error : undefined))
     using client = await harness.connect()
-    assert.match(JSON.stringify(await client.call('RENAME', 'a', 'b')), reply)
+    assert.match(JSON.stringify(await client.call('RENAME', 'b', 'a')), reply)
     assert.deepEqual(harness.steps, steps)
+  }
+})
+
+test('RENAME locks a destination with a lower slot first, and unlocks both keys after a failure', async () => {
+  const busy = new SunwiseError('OVERLOADED', 'Busy', { outcome: 'none' })
+  for (const [failing, last] of [
+    [undefined, ['delete a unlock']],
+    ['put', ['check b unlock', 'check a unlock']],
+  ] as const) {
+    await using harness = await startFake(small, (step) => (step === failing ? busy : undefined))
+    using client = await harness.connect()
+    await client.call('RENAME', 'a', 'b')
+    assert.deepEqual(harness.steps, ['check b lock', 'get a lock', 'put b unlock', ...last])
   }
 })
 
@@ -233,7 +317,7 @@ test('RENAME stops when its user loses the right to write', async () => {
       return undefined
     })
     using client = await harness.connect()
-    assert.match(errorOf(await client.call('RENAME', 'a', 'b')), reply)
+    assert.match(errorOf(await client.call('RENAME', 'b', 'a')), reply)
     assert.deepEqual(harness.steps, steps)
   }
 })
@@ -244,7 +328,7 @@ test('RENAME copies one large value of a user at a time', async () => {
   await using harness = await startFake(large, (step) => (step === 'put' ? stored.promise : undefined))
   const count = (step: string): number => harness.steps.filter((each) => each === step).length
   const clients = await Promise.all([1, 2, 3].map(() => harness.connect()))
-  const replies = Promise.all(clients.map((client) => client.call('RENAME', 'a', 'b')))
+  const replies = Promise.all(clients.map((client) => client.call('RENAME', 'b', 'a')))
   await until('all have dropped the value, and one copies it', () => count(release) === 3 && count(put) > 0)
   assert.deepEqual([count(get), count(put)], [4, 1])
   stored.resolve(undefined)

@@ -371,7 +371,7 @@ export class ClusterSim {
       r: level,
       w: options.w ?? level,
       conflict: options.conflict ?? 'siblings',
-      nonAtomicMulti: false,
+      nonAtomicMulti: options.conflict === 'merge',
       nonExclusiveNx: options.features?.includes('nx') === true,
       durability: isStrong ? 'sync' : undefined,
       ttlMs: undefined,

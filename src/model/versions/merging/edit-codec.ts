@@ -7,12 +7,14 @@
  *     identity  uint writer, sequence, openFrom
  *     edit      uint timeUs, firstMs, expiresAtMs | u8 type: 0 or 1 + its index | u8 flags | text contentType
  *               | uint count x { text name, u8 field flags, bytes value if flagged, int amount if flagged }
- *     flags     1 clears, 2 setsExpiry, 4 needsSafeTotals, 8 isRepeat, 16 ifAbsent
+ *               | if flagged, the claim: uint id, u8 index of its step, bytes observed
+ *     flags     1 clears, 2 setsExpiry, 4 needsSafeTotals, 8 isRepeat, 16 ifAbsent, 32 claim
  *               of a field: 1 removes, 2 value, 4 amount, 8 isJson
  *
  *     response  for each write { u32 size, outcome padded to 4 } | the key's record, in a cluster
- *     outcome   u8 0, or 1 + the index of its refusal | u8 1 existed, 2 exists, 4 isPartial
+ *     outcome   u8 0, or 1 + the index of its refusal | u8 1 existed, 2 exists, 4 isPartial, 8 state
  *               | u32 x 2 digest of the key | uint expiresAtMs, modifiedAtMs | uint count x int total
+ *               | bytes state if flagged
  */
 import { noBytes, pad4, putU32, u32At } from '../../../base/bytes.ts'
 import { BucketLimits } from '../../../config.ts'
@@ -20,6 +22,8 @@ import type { Digest } from '../digest.ts'
 import { operandBytesOf, operandStartOf } from '../mutation-codec.ts'
 import {
   type BundledEdits,
+  type Claim,
+  claimSteps,
   type Edited,
   type EditIdentity,
   type EditRefusal,
@@ -31,7 +35,7 @@ import {
 import { mergingTypes } from './state.ts'
 import { VarintReader, VarintWriter } from './varint.ts'
 
-const Flag = { clears: 1, setsExpiry: 2, needsSafeTotals: 4, isRepeat: 8, ifAbsent: 16 } as const
+const Flag = { clears: 1, setsExpiry: 2, needsSafeTotals: 4, isRepeat: 8, ifAbsent: 16, claim: 32 } as const
 const FieldFlag = { removes: 1, value: 2, amount: 4, isJson: 8 } as const
 /** Where the writes begin in an operand of `encodeEdit`. */
 const editsStart = 11
@@ -59,7 +63,7 @@ function beginOperand(valueBytesMax: number, receiver: EditIdentity, record: Uin
 
 /** Returns the operand for one write without a record. It is valid until the next call in this file. */
 export function encodeEdit(write: EditWrite, valueBytesMax: number): Uint8Array {
-  const { type, clears, fields, contentType, expiresAtMs, setsExpiry, needsSafeTotals, ifAbsent } = write.edit
+  const { type, clears, fields, contentType, expiresAtMs, setsExpiry, needsSafeTotals, ifAbsent, claim } = write.edit
   beginOperand(valueBytesMax, noIdentity, noBytes)
   writeIdentity(write)
   writer.uint(write.timeUs)
@@ -71,6 +75,7 @@ export function encodeEdit(write: EditWrite, valueBytesMax: number): Uint8Array 
       (setsExpiry ? Flag.setsExpiry : 0) |
       (needsSafeTotals ? Flag.needsSafeTotals : 0) |
       (ifAbsent ? Flag.ifAbsent : 0) |
+      (claim === undefined ? 0 : Flag.claim) |
       (write.isRepeat ? Flag.isRepeat : 0),
   )
   writer.shortText(contentType)
@@ -85,6 +90,11 @@ export function encodeEdit(write: EditWrite, valueBytesMax: number): Uint8Array 
     )
     if (value !== undefined) writer.shortBytes(value)
     if (amount !== undefined) writer.int(amount)
+  }
+  if (claim !== undefined) {
+    writer.uint(claim.id)
+    writer.u8(claimSteps.indexOf(claim.step))
+    writer.shortBytes(claim.observed)
   }
   return writer.written
 }
@@ -151,8 +161,16 @@ function readWrite(reader: VarintReader): EditWrite {
     setsExpiry: (flags & Flag.setsExpiry) !== 0,
     needsSafeTotals: (flags & Flag.needsSafeTotals) !== 0,
     ifAbsent: (flags & Flag.ifAbsent) !== 0,
+    claim: flags & Flag.claim ? readClaim(reader) : undefined,
   }
   return { edit, writer: id, sequence, openFrom, timeUs, firstMs, isRepeat: (flags & Flag.isRepeat) !== 0 }
+}
+
+function readClaim(reader: VarintReader): Claim {
+  const id = reader.uint()
+  const step = claimSteps[reader.u8()]
+  if (step === undefined) reader.fail()
+  return { id, step: step ?? 'release', observed: reader.shortBytes() }
 }
 
 /** Returns the body of a response. It is valid until the next call in this file. */
@@ -169,13 +187,15 @@ export function encodeOutcomes(
     if (typeof outcome === 'string') writer.u8(1 + editRefusals.indexOf(outcome))
     else {
       writer.u8(0)
-      writer.u8(Number(outcome.existed) | (Number(outcome.exists) << 1) | (Number(outcome.isPartial) << 2))
+      const { existed, exists, isPartial, state } = outcome
+      writer.u8(Number(existed) | (Number(exists) << 1) | (Number(isPartial) << 2) | (state === undefined ? 0 : 8))
       writer.u32(digest.low)
       writer.u32(digest.high)
       writer.uint(outcome.expiresAtMs)
       writer.uint(outcome.modifiedAtMs)
       writer.uint(outcome.totals.length)
       for (const total of outcome.totals) writer.int(total)
+      if (state !== undefined) writer.shortBytes(state)
     }
     while (writer.length & 3) writer.u8(0)
   }
@@ -190,7 +210,7 @@ export function encodeOutcomes(
 export const outcomeEnd = (bytes: Uint8Array, start: number): number =>
   start + 4 + pad4(u32At(bytes, start) & 0xfffffff)
 
-/** Returns the outcome in `bytes[start, end)`, or undefined if it is malformed. */
+/** Returns the outcome in `bytes[start, end)`, or undefined if it is malformed. Its state is a view. */
 export function decodeOutcome(
   bytes: Uint8Array,
   start: number,
@@ -210,7 +230,8 @@ export function decodeOutcome(
     modifiedAtMs: reader.uint(),
     totals: reader.list(() => reader.int()),
   }
-  return reader.failed ? undefined : outcome
+  const whole = flags & 8 ? { ...outcome, state: reader.shortBytes() } : outcome
+  return reader.failed ? undefined : whole
 }
 
 /** Returns a view of the writes in the mutation at `at`, whose operand is from `encodeEdit`. */

@@ -11,6 +11,23 @@ export type FieldEdit = {
   readonly amount: bigint | undefined
 }
 
+/**
+ * Lets a client move a key's value elsewhere. Say two workers send `RENAME job`. Each asks to
+ * `take` the key, and the first gets its state. The replica refuses the second with CONFLICT until
+ * the first has sent `remove` or `release`, and with PRECONDITION_FAILED once the key has no value.
+ *
+ * A claim holds up no other write. So `remove` spares all that is not in `observed`, the state that
+ * `take` has returned (observed.ts). Only one replica knows of a claim (buckets/merging/claims.ts).
+ */
+export type Claim = {
+  readonly id: number
+  readonly step: (typeof claimSteps)[number]
+  /** Empty unless the step is `remove`. */
+  readonly observed: Uint8Array
+}
+
+export const claimSteps = ['take', 'release', 'remove'] as const
+
 export type Edit = {
   /** The type that the key must have, if it has a value. Undefined: a hash or a set, or any type without `fields`. */
   readonly type: MergingType | undefined
@@ -27,6 +44,8 @@ export type Edit = {
   readonly needsSafeTotals: boolean
   /** The replica refuses the edit if it has a value for the key. Another replica may decide otherwise. */
   readonly ifAbsent: boolean
+  /** An edit with a claim does nothing else. */
+  readonly claim: Claim | undefined
 }
 
 /** Identifies a write in all its attempts. */
@@ -63,6 +82,7 @@ export const editRefusals = [
   'TIMEOUT',
   'TOO_MANY_WRITERS',
   'PRECONDITION_FAILED',
+  'CONFLICT',
 ] as const
 /** Why an edit changed nothing. `TIMEOUT`: it is so late that the key may have forgotten writes that it depends on. */
 export type EditRefusal = (typeof editRefusals)[number]
@@ -80,6 +100,8 @@ export type Edited = {
    * replica got them too, its duplicate may be the one that counts, and it may lack this edit.
    */
   readonly isPartial: boolean
+  /** The encoded state, if the edit takes a claim. */
+  readonly state?: Uint8Array
 }
 
 /** An edit that changes nothing. Others are made from it, so that all have one shape. */
@@ -92,6 +114,7 @@ export const noEdit: Edit = {
   setsExpiry: false,
   needsSafeTotals: false,
   ifAbsent: false,
+  claim: undefined,
 }
 
 export const noIdentity: EditIdentity = { writer: 0, sequence: 0, openFrom: 0 }
@@ -131,7 +154,8 @@ export function groupsOf({ receiver, writes }: BundledEdits): EditGroup[] {
   // A group is applied as of one moment. So it takes only writes that arrived before any of its expiries.
   let openUntilUs = 0
   for (const write of writes) {
-    const mayShare = write.writer === 0 && !removesValues(write.edit)
+    // A claim must observe all increments of a dot or none, because it removes them by their dots.
+    const mayShare = write.writer === 0 && !removesValues(write.edit) && write.edit.claim === undefined
     if (mayShare && write.timeUs < openUntilUs) groups.at(-1)!.writes.push(write)
     else {
       const { writer, sequence, openFrom } = receiver

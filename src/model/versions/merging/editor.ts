@@ -7,6 +7,7 @@ import { counterOf } from '../counter.ts'
 import {
   addsFields,
   type BundledEdits,
+  type Claim,
   type Edit,
   type Edited,
   type EditGroup,
@@ -17,6 +18,7 @@ import {
 } from './edit.ts'
 import { expireAll, isExpired, lastExpiryOf, removeExpiredBefore } from './expiry.ts'
 import { assertState } from './invariants.ts'
+import { hasAllOf, removeObserved } from './observed.ts'
 import { forgetWritesBefore } from './recent-writes.ts'
 import { growsTooLarge, hasWrongType, overflows, sizeOfField } from './refusals.ts'
 import {
@@ -34,9 +36,13 @@ import {
   type Tally,
   typeOfField,
 } from './state.ts'
+import { decodeState, encodeState } from './state-codec.ts'
 import { UnreadIncrements } from './unread-increments.ts'
 import { StateView, totalOf } from './view.ts'
 import { WriteIndex } from './write-index.ts'
+
+/** The client that has claimed a key. If it is overdue, another client may take the claim from it. */
+export type ClaimHolder = { readonly id: number; readonly isOverdue: boolean }
 
 export type EditorOptions = {
   /** The edits get the dots after this one. */
@@ -54,9 +60,12 @@ export type EditorOptions = {
   readonly isReplicated: boolean
   /** The bucket's limit. Those of merging buckets apply too. */
   readonly valueBytesMax: number
+  readonly holder?: ClaimHolder | undefined
 }
 
 export class StateEditor {
+  /** The holder of the key's claim, after the edits so far. */
+  holder: ClaimHolder | undefined
   readonly #state: MergingState
   readonly #options: EditorOptions
   readonly #unread: UnreadIncrements | undefined
@@ -72,6 +81,7 @@ export class StateEditor {
   constructor(state: MergingState, options: EditorOptions) {
     this.#state = state
     this.#options = options
+    this.holder = options.holder
     this.#counter = options.dot.counter
     this.#stampUs = options.readStampUs
     removeExpiredBefore(state, options.horizonMs)
@@ -173,7 +183,7 @@ export class StateEditor {
     // A write that arrives late keeps its stamp, so it replaces no item that was put after it.
     const stampUs = Math.max(this.#stampUs + 1, write.timeUs)
     const isTooLate = write.firstMs < this.#options.closedMs || !this.#canRemove(edit, type, stampUs)
-    const refusal = isTooLate ? 'TIMEOUT' : this.#refusalOf(edit, type)
+    const refusal = isTooLate ? 'TIMEOUT' : (this.#refusalOf(edit, type) ?? this.#applyClaim(edit.claim, dot))
     if (refusal !== undefined) return refusal
     this.#stampUs = stampUs
     state.vector.set(dot.actor, dot.counter)
@@ -181,6 +191,33 @@ export class StateEditor {
     this.#setExpiry(edit, dot)
     this.#editFields(write, type, dot, amounts)
     return this.#resultOf(edit, type, existed)
+  }
+
+  /** Runs the step of a claim, or changes nothing and returns the refusal. */
+  #applyClaim(claim: Claim | undefined, dot: EditDot): EditRefusal | undefined {
+    if (claim === undefined) return undefined
+    const { id, step } = claim
+    const isHolder = this.holder?.id === id
+    if (step === 'take' && !this.hasValue) return 'PRECONDITION_FAILED'
+    if (!isHolder && this.holder?.isOverdue === false) return 'CONFLICT'
+    const refusal = step === 'remove' ? this.#removeObserved(claim.observed, isHolder, dot) : undefined
+    if (step === 'take') this.holder = { id, isOverdue: false }
+    else if (isHolder && refusal === undefined) this.holder = undefined
+    return refusal
+  }
+
+  #removeObserved(encoded: Uint8Array, isHolder: boolean, dot: EditDot): EditRefusal | undefined {
+    const state = this.#state
+    const { horizonMs, nowMs } = this.#options
+    const observed = decodeState(encoded)
+    // The client has lost its claim, by a delay or a failover. If a part of what it has read is
+    // gone, another client may have moved that too, and only one of them may succeed.
+    if (observed === undefined || !(isHolder || hasAllOf(state, observed))) return 'CONFLICT'
+    const unread = new UnreadIncrements(state, observed, dot, horizonMs)
+    if (!observed.fields.keys().every((key) => unread.canRemove(key, 0))) return 'TIMEOUT'
+    removeObserved(state, observed, unread, nowMs)
+    this.#measure()
+    return undefined
   }
 
   #canRemove({ clears, fields }: Edit, type: MergingType, stampUs: number): boolean {
@@ -289,7 +326,7 @@ export class StateEditor {
     else this.#unread.removeField(key, this.#stampUs, itemsBeforeUs, nowMs)
   }
 
-  #resultOf({ fields }: Edit, type: MergingType, existed: boolean): Edited {
+  #resultOf({ fields, claim }: Edit, type: MergingType, existed: boolean): Edited {
     const totals: bigint[] = []
     for (const [name, { amount }] of fields) {
       if (amount !== undefined) totals.push(totalOf(this.#view.valueOf(fieldKeyOf(type, name))) ?? 0n)
@@ -297,7 +334,8 @@ export class StateEditor {
     const { expiry, stampUs } = this.#state
     const exists = this.hasValue
     const modifiedAtMs = Math.floor(stampUs / 1000)
-    return { existed, exists, expiresAtMs: exists ? expiry.atMs : 0, modifiedAtMs, totals, isPartial: false }
+    const result = { existed, exists, expiresAtMs: exists ? expiry.atMs : 0, modifiedAtMs, totals, isPartial: false }
+    return claim?.step === 'take' ? { ...result, state: encodeState(this.#state, exists) } : result
   }
 }
 

@@ -6,7 +6,8 @@
  *   request    0 u32 StepRequestFlag   4 u32 mutationBytes
  *              8 u64 id  16 u64 sequence  24 u64 openFrom  32 u64 timeMs: the writer, or zeros
  *              40 mutation (../mutation-codec.ts) of the first operation, whose key is the frame's
- *              | (slot lock) u64 id | (record key) bytes | operations, each { bytes key, bytes mutation }
+ *              | (slot lock) u64 id | (allowance) u32 | (record key) bytes
+ *              | operations, each { bytes key, bytes mutation }
  *   combined   two or more requests that end after their mutations, each padded to 4. The first has the
  *              flag `combined`. Its response is a failure of all, or u8 0 | for each { bytes response }
  *   response   u8 0 | results, each { u8 flags: 1 existed, 2 ETag, 4 live, 8 expiry, 16 value,
@@ -64,6 +65,8 @@ export type StepRequest = {
   /** Undefined if the request changes nothing, or is never repeated. */
   readonly writer: Writer | undefined
   readonly slotLock?: SlotLock | undefined
+  /** The request fails with RESPONSE_LIMIT if it would return more bytes of values. */
+  readonly allowance?: number | undefined
   readonly operations: readonly StrongOperation[]
   /**
    * If the request is a combined write: all its parts, which succeed or fail one by one. The fields
@@ -105,7 +108,15 @@ export type KeyState = {
   readonly metadata: KeyMetadata
 }
 
-export const StepRequestFlag = { writer: 1, recordKey: 2, repeat: 4, slotLock: 8, endsLock: 16, combined: 32 } as const
+export const StepRequestFlag = {
+  writer: 1,
+  recordKey: 2,
+  repeat: 4,
+  slotLock: 8,
+  endsLock: 16,
+  combined: 32,
+  allowance: 64,
+} as const
 const RequestAt = { mutationBytes: 4, id: 8, sequence: 16, openFrom: 24, timeMs: 32, mutation: 40 } as const
 /** The flags of a result in a response. */
 const ResultBit = { existed: 1, etag: 2, live: 4, expiry: 8, value: 16 } as const
@@ -133,9 +144,10 @@ export function keysOfRequest({ writer: by, operations }: StepRequest): Uint8Arr
 }
 
 /** Returns the size of an encoded request. */
-export function requestBytes({ writer: by, slotLock, operations }: StepRequest): number {
+export function requestBytes({ writer: by, slotLock, allowance, operations }: StepRequest): number {
   let bytes = RequestAt.mutation + mutationBytes(operations[0]!.mutation)
   if (slotLock !== undefined) bytes += 8
+  if (allowance !== undefined) bytes += 4
   if (by?.recordKey !== undefined) bytes += 4 + by.recordKey.length
   for (let index = 1; index < operations.length; index++)
     bytes += 8 + operations[index]!.key.length + mutationBytes(operations[index]!.mutation)
@@ -144,14 +156,14 @@ export function requestBytes({ writer: by, slotLock, operations }: StepRequest):
 
 /** Writes the `requestBytes` of a request at `at`. */
 export function writeRequest(into: Uint8Array, at: number, request: StepRequest): void {
-  const { writer: by, slotLock, operations } = request
+  const { writer: by, slotLock, allowance, operations } = request
   const { mutation } = operations[0]!
   const writerFlags =
     by &&
     StepRequestFlag.writer | (by.recordKey ? StepRequestFlag.recordKey : 0) | (by.isRepeat ? StepRequestFlag.repeat : 0)
   const lockFlags = slotLock && StepRequestFlag.slotLock | (slotLock.ends ? StepRequestFlag.endsLock : 0)
   const bytes = mutationBytes(mutation)
-  putU32(into, at, (writerFlags ?? 0) | (lockFlags ?? 0))
+  putU32(into, at, (writerFlags ?? 0) | (lockFlags ?? 0) | (allowance === undefined ? 0 : StepRequestFlag.allowance))
   putU32(into, at + RequestAt.mutationBytes, bytes)
   putU64(into, at + RequestAt.id, by?.id ?? 0)
   putU64(into, at + RequestAt.sequence, by?.sequence ?? 0)
@@ -162,6 +174,10 @@ export function writeRequest(into: Uint8Array, at: number, request: StepRequest)
   if (slotLock !== undefined) {
     putU64(into, next, slotLock.id)
     next += 8
+  }
+  if (allowance !== undefined) {
+    putU32(into, next, allowance)
+    next += 4
   }
   if (by?.recordKey !== undefined) next = writeKey(into, next, by.recordKey)
   for (let index = 1; index < operations.length; index++) {
@@ -211,6 +227,7 @@ function decodePart(key: Uint8Array, reader: ByteReader): StepRequest | undefine
   if (first === undefined) return undefined
   const slotLock =
     flags & StepRequestFlag.slotLock ? { id: reader.u64(), ends: (flags & StepRequestFlag.endsLock) !== 0 } : undefined
+  const allowance = flags & StepRequestFlag.allowance ? reader.u32() : undefined
   const recordKey = flags & StepRequestFlag.recordKey ? reader.view() : undefined
   const isRepeat = (flags & StepRequestFlag.repeat) !== 0
   const by = flags & StepRequestFlag.writer ? { id, sequence, openFrom, timeMs, recordKey, isRepeat } : undefined
@@ -224,9 +241,15 @@ function decodePart(key: Uint8Array, reader: ByteReader): StepRequest | undefine
   const writerFlags = by === undefined ? 0 : StepRequestFlag.writer | StepRequestFlag.recordKey | StepRequestFlag.repeat
   const lockFlags = slotLock === undefined ? 0 : StepRequestFlag.slotLock | StepRequestFlag.endsLock
   const isValid = by === undefined ? id + sequence + openFrom + timeMs === 0 : isValidWriter(by)
-  if (reader.failed || reader.remaining !== 0 || !isValid || (flags & ~(writerFlags | lockFlags)) !== 0)
+  if (
+    reader.failed ||
+    reader.remaining !== 0 ||
+    !isValid ||
+    (flags & ~(writerFlags | lockFlags | StepRequestFlag.allowance)) !== 0
+  )
     return undefined
-  return slotLock === undefined ? { writer: by, operations } : { writer: by, slotLock, operations }
+  const request = slotLock === undefined ? { writer: by, operations } : { writer: by, slotLock, operations }
+  return allowance === undefined ? request : { ...request, allowance }
 }
 
 /** Returns the slot lock of the request at `at`, without decoding the rest. The request must be valid. */

@@ -281,7 +281,7 @@ class Step {
   }
 
   #resultsOf(
-    { operations }: StepRequest,
+    { operations, allowance = Number.POSITIVE_INFINITY }: StepRequest,
     entries: readonly Entry[],
     applied: Changes,
   ): StrongOperationResult[] | Failure {
@@ -313,6 +313,7 @@ class Step {
         return failure('RESPONSE_LIMIT', index, entry.state)
       }
       returnedBytes += returned?.value.length ?? 0
+      if (returnedBytes > allowance) return failure('RESPONSE_LIMIT', index, entry.state)
       results.push({
         existed: current !== undefined,
         etag: (content ?? current) && metadata.etag,

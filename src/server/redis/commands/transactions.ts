@@ -23,10 +23,12 @@ import type { CommandCall, QueuedTransaction, RedisClient, ServerCommand, Watche
 import { runInSlot } from '../data-calls.ts'
 import { isDataCall } from '../data-run.ts'
 import { checkAllowsNonAtomic, databaseOf, findBucket } from '../databases.ts'
-import { crossSlot, refusalOf, StoreRefusal } from '../errors.ts'
+import { crossSlot, refusalOf, replyOfRead, StoreRefusal } from '../errors.ts'
 import { needsOneOrder } from '../merging-keyspace.ts'
+import { checkRemovesNothingRead } from '../merging-writes.ts'
 import { inTurn } from '../parts.ts'
 import { serve } from '../pipelined-command.ts'
+import { mayWrite } from '../recorded-command.ts'
 import { commonSlotOf } from '../slots.ts'
 import { isScriptCall, runWithScripts } from './scripting.ts'
 
@@ -139,11 +141,20 @@ function whyNotAtomic(
   return undefined
 }
 
-/** @throws Refusal with this problem, unless the transaction may run without being atomic. */
-function checkNonAtomic(client: RedisClient, problem: string, watched: readonly Watched[]): void {
+/**
+ * Checks the commands for the selected database.
+ * @throws Refusal, unless the transaction may run without being atomic
+ */
+function checkNonAtomic(
+  client: RedisClient,
+  problem: string,
+  calls: readonly CommandCall[],
+  watched: readonly Watched[],
+): void {
   // WATCH shows that the client relies on atomicity, whatever the bucket allows.
   if (watched.length > 0) throw new Refusal(problem)
-  checkAllowsNonAtomic(client, `${problem}. If MULTI is only a batch for you`)
+  const bucket = checkAllowsNonAtomic(client, `${problem}. If MULTI is only a batch for you`)
+  if (bucket.conflict === 'merge') checkRemovesNothingRead(client, bucket, calls.filter(isDataCall))
 }
 
 async function exec(client: RedisClient): Promise<Reply> {
@@ -174,10 +185,10 @@ async function runQueued(
   try {
     // The checks and the commands use the client's selected database, so it is switched for their
     // duration. The transaction's own SELECTs take effect later, in `runInOrder`.
-    for (const database of databases) {
+    for (const [database, own] of databases) {
       client.database = database
       const problem = databases.size > 1 ? severalDatabases : whyNotAtomic(client, calls, watched)
-      if (problem !== undefined) checkNonAtomic(client, problem, watched)
+      if (problem !== undefined) checkNonAtomic(client, problem, own, watched)
       else replies = await runAtomically(client, calls.filter(isInSequence), watched)
     }
   } finally {
@@ -190,17 +201,20 @@ async function runQueued(
 }
 
 /**
- * Returns the databases whose data a transaction uses, or else the selected one.
+ * Returns the databases whose data a transaction uses, or else the selected one, with their commands.
  * @throws Refusal if a SELECT would fail, because the later commands would have no database
  */
-function databasesOf(calls: readonly CommandCall[], selected: number): ReadonlySet<number> {
-  const used = new Set<number>()
+function databasesOf(calls: readonly CommandCall[], selected: number): ReadonlyMap<number, readonly CommandCall[]> {
+  const used = new Map<number, CommandCall[]>()
   let database = selected
   for (const call of calls) {
     if (call.command.name === 'select') database = databaseOf(call.args[1]!)
-    else if (isInSequence(call) || isOutsideSequence(call)) used.add(database)
+    else if (isInSequence(call) || isOutsideSequence(call)) {
+      if (!used.has(database)) used.set(database, [])
+      used.get(database)!.push(call)
+    }
   }
-  return used.size === 0 ? used.add(selected) : used
+  return used.size === 0 ? used.set(selected, []) : used
 }
 
 /** Runs scripts and data commands on keys of one slot, and returns the reply to each. */
@@ -239,7 +253,7 @@ async function runInOrder(
       ? known.get(call)!
       : (refusal ?? (await inTurn(client, () => new Promise<Reply>((resolve) => serve(client, call, resolve)))))
     bytes += replyBytes(reply)
-    replies.push(reply)
+    replies.push(mayWrite(call.command) ? reply : replyOfRead(reply))
   }
   return replies
 }
