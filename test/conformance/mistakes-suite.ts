@@ -5,9 +5,9 @@ import { test } from 'node:test'
 import { setTimeout as delay, setImmediate as nextIteration } from 'node:timers/promises'
 import type { Store, StrongBucket, Transaction } from '../../src/client/api/store.ts'
 import { rejectsWith } from '../support/errors.ts'
-import { outside } from '../support/outside.ts'
 import { fc } from '../support/property.ts'
 import { cases } from '../tier.ts'
+import { outside } from './outside.ts'
 
 const numberAt = async (tx: Transaction, key: string): Promise<number> => (await tx.get(key))?.json<number>() ?? 0
 

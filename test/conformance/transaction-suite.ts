@@ -8,7 +8,7 @@ import type { StandardSchema, Store, StrongBucket, Transaction } from '../../src
 import { Limits } from '../../src/config.ts'
 import { ofAnyKind } from '../support/buckets.ts'
 import { rejectsWith } from '../support/errors.ts'
-import { outside } from '../support/outside.ts'
+import { outside } from './outside.ts'
 
 const hourMs = 3_600_000
 const numberAt = async (tx: Transaction, key: string): Promise<number> => (await tx.get(key))?.json<number>() ?? 0

@@ -7,7 +7,7 @@ import { inspect } from 'node:util'
 import type { ListedEntry, Store, StrongBucket, Update, UpdateOptions, Value } from '../../src/client/api/store.ts'
 import { ofAnyKind } from '../support/buckets.ts'
 import { rejectsWith } from '../support/errors.ts'
-import { outside } from '../support/outside.ts'
+import { outside } from './outside.ts'
 
 const hourMs = 3_600_000
 

@@ -6,7 +6,7 @@ import { turnMsMin } from '../../../src/client/api/read-modify-write/retried-cal
 import { connect } from '../../../src/client/connect.ts'
 import { Limits } from '../../../src/config.ts'
 import { type CallOptions, open, type Store } from '../../../src/index.ts'
-import { outside } from '../../support/outside.ts'
+import { outside } from '../../conformance/outside.ts'
 import { temporaryPath } from '../../support/temporary-directory.ts'
 import { patient } from '../../support/wait.ts'
 
