@@ -54,6 +54,35 @@ export function mistakesSuite(name: string, open: () => Store): void {
     assert.deepEqual(await contentsOf(strong, a, b, unread), [100, undefined, undefined])
   })
 
+  mistakeTest('a forgotten await leaves no rejection unhandled if another writer comes first', async (strong) => {
+    let late: Promise<void> | undefined
+    const transfer = strong.transaction(async (tx) => {
+      await move(tx, '{conflict}a', -30)
+      await outside(() => strong.increment('{conflict}a'))
+      late = move(tx, '{conflict}b', 30)
+    })
+    await rejectsWith(transfer, 'BAD_REQUEST', 'none', /Await every get, and every function/)
+    await late
+    assert.deepEqual(await contentsOf(strong, '{conflict}a', '{conflict}b'), [1, undefined])
+  })
+
+  mistakeTest('a repeat does not starve if it reads a busy key after a wait', async (strong) => {
+    const [first, busy] = ['{wait}first', '{wait}busy']
+    for (const isWriter of [true, false]) {
+      let runs = 0
+      await strong.transaction(async (tx) => {
+        assert.ok(++runs <= 3, 'a run gets the busy key when it asks for it')
+        await tx.get(first)
+        await nextIteration()
+        await outside(() => strong.increment(busy))
+        const next = `{wait}${await numberAt(tx, busy)}`
+        if (runs === 1) await outside(() => strong.increment(first))
+        if (isWriter) tx.put(next, 1)
+        else await tx.get(next)
+      })
+    }
+  })
+
   mistakeTest('a write after the commit has left says that the other writes may have applied', async (strong) => {
     let ended!: Transaction
     let hasSettled = false

@@ -7,8 +7,14 @@
  *
  * A prefetched value belongs to the state that the latest request has found. So each request drops
  * the values that the function has not used, and the commit never checks them.
+ *
+ * Prefetching can also do harm. Suppose a function reads a setting, awaits a web service, and only
+ * then reads a busy counter. Fetched with the setting, the counter would be outdated in every run.
+ * So if a run gets no further than those before it, the next one keeps prefetched values only until
+ * its function waits for something else. The two kinds of run then alternate.
  */
 import { BucketLimits, Limits } from '../../../config.ts'
+import { setImmediate } from '../../../os/real-time.ts'
 import type { FoundValues } from '../results.ts'
 import type { OwnKey } from '../to-bytes.ts'
 
@@ -22,9 +28,12 @@ export class Prefetcher {
   /** The keys of earlier runs, those of the latest run first, with the sizes of their values. */
   #expected = new Map<string, NamedKey & { readonly bytes: number }>()
   readonly #fetched = new Map<string, FoundValues>()
+  /** Whether the present run drops prefetched values when its function waits. */
+  #needsFreshValues = false
 
   /** Takes note of the keys that a run has asked for, and drops what was fetched for it. */
-  expect(keys: readonly (NamedKey & { readonly bytes: number })[]): void {
+  expect(keys: readonly (NamedKey & { readonly bytes: number })[], hasAdvanced: boolean): void {
+    this.#needsFreshValues = !hasAdvanced && !this.#needsFreshValues
     const latest = new Map(keys.map(({ id, key, bytes }) => [id, { id, key, bytes }]))
     for (const [id, earlier] of this.#expected) {
       if (latest.size < Limits.transactionOperationsMax && !latest.has(id)) latest.set(id, earlier)
@@ -57,8 +66,10 @@ export class Prefetcher {
     return added
   }
 
-  record(id: string, found: FoundValues): void {
-    if (this.#expected.has(id)) this.#fetched.set(id, found)
+  /** Takes the values of the keys that `beginRequest` has added. */
+  record(added: readonly NamedKey[], found: readonly FoundValues[]): void {
+    for (const [index, { id }] of added.entries()) if (this.#expected.has(id)) this.#fetched.set(id, found[index]!)
+    if (this.#needsFreshValues) setImmediate(() => this.#fetched.clear())
   }
 
   /** Makes the present run read a key only when its function asks for it. */

@@ -65,6 +65,8 @@ export class TransactionAttempt {
   /** Number of calls of the transaction's methods. */
   #uses = 0
   #failure: { readonly error: unknown } | undefined
+  /** Whether the function has returned, although its work may continue. */
+  #hasReturned = false
   /** After `failed`, the remaining work of the function no longer matters to the call. */
   #state: 'running' | 'returned' | 'failed' = 'running'
 
@@ -121,6 +123,7 @@ export class TransactionAttempt {
    */
   async #finishWork(): Promise<void> {
     const { call } = this.#context
+    this.#hasReturned = true
     let isLate = this.#openReads > 0
     while (!call.isSettled) {
       const uses = this.#uses
@@ -130,6 +133,11 @@ export class TransactionAttempt {
       isLate = true
     }
     if (isLate) throw call.failByMistake(lateUse)
+  }
+
+  /** Whether a read that the function has not awaited is open, so that the call will fail. */
+  get #hasLateRead(): boolean {
+    return this.#hasReturned && this.#openReads > 0
   }
 
   /** Applies all writes, if every key that was read is unchanged. */
@@ -286,16 +294,19 @@ export class TransactionAttempt {
 
   async #fetch(keys: readonly NamedKey[]): Promise<FoundValues[]> {
     const { prefetcher } = this.#context
-    const checks = [...this.#keys.values()].filter(({ isRead }) => isRead).map(({ check }) => check)
+    // Nothing would handle the conflict of a late read, and nothing that follows from it is committed.
+    const checked = this.#hasLateRead ? [] : [...this.#keys.values()].filter(({ isRead }) => isRead)
+    const checks = checked.map(({ check }) => check)
     const isUsed = (id: string): boolean => this.#keys.get(id)?.isRequested === true
     const added = prefetcher.beginRequest(keys, isUsed, Limits.transactionOperationsMax - keys.length - checks.length)
     const gets = [...keys, ...added].map(({ key }) => new StoreOperation('get', key, undefined, noOptions))
     try {
       const results = await this.#send([...gets, ...checks])
       const found = results.slice(0, gets.length).map((result) => (result as { response: FoundValues }).response)
-      for (const [index, { id }] of added.entries()) prefetcher.record(id, found[keys.length + index]!)
+      prefetcher.record(added, found.slice(keys.length))
       return found
     } catch (error) {
+      if (this.#hasLateRead && checks.length > 0 && isConflict(error)) return await this.#fetch(keys)
       if (added.length === 0 || (error as SunwiseError).code !== 'RESPONSE_LIMIT') throw error
       for (const { id } of added) prefetcher.forget(id)
       return await this.#fetch(keys)

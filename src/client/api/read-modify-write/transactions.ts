@@ -91,9 +91,9 @@ class TransactionRun {
   }
 
   #repeat({ requested }: TransactionAttempt): readonly RetriedCall[] {
-    this.#prefetcher.expect(requested)
     this.#hasAdvanced = requested.length > this.#keysMax
     this.#keysMax = Math.max(this.#keysMax, requested.length)
+    this.#prefetcher.expect(requested, this.#hasAdvanced)
     return [this.#call]
   }
 
