@@ -1,5 +1,6 @@
 /** Decodes the response to an `apply` request, and turns a failure in it into an error for the client. */
 import { messageOf, SunwiseError } from '../../base/errors.ts'
+import { BucketLimits } from '../../config.ts'
 import { ResponseFlag, type ResponseFrame } from '../../engine/frames/response-frame.ts'
 import type { Condition } from '../../model/versions/mutation.ts'
 import { etagText } from '../../model/versions/strong/key-metadata.ts'
@@ -16,8 +17,13 @@ const refusalTexts: Readonly<Partial<Record<Failure['code'], string>>> = {
   IDEMPOTENCY_KEY_REUSED:
     'A different request has used this idempotency key with the same tag or key in the last ten minutes. ' +
     'Repeat that request unchanged, or use a new idempotency key',
+  RESPONSE_LIMIT:
+    'Cannot read these keys atomically, because their values exceed ' +
+    `${BucketLimits.transactionResponseBytesMax / 2 ** 20} MiB together; read fewer at once`,
   OVERLOADED: 'Too many writes to the key wait for their responses; try again',
 }
+
+const textOf = (code: Failure['code']): string => refusalTexts[code] ?? messageOf(code)
 
 function conditionText(condition: Condition | undefined, hasValue: boolean): string {
   if (condition?.ifNoneMatch === true && (hasValue || condition.ifMatch === undefined))
@@ -61,7 +67,7 @@ export function resultsIn(
   if (isFinal) {
     const extra = { ...(!isSingle && { operation }), ...(etag && { etag: etagText(etag) }) }
     const message =
-      code === 'PRECONDITION_FAILED' ? conditionText(conditions?.[operation], etag !== undefined) : messageOf(code)
+      code === 'PRECONDITION_FAILED' ? conditionText(conditions?.[operation], etag !== undefined) : textOf(code)
     return new SunwiseError(code, message, { outcome: 'none', extra })
   }
   if (code === 'RESPONSE_LIMIT') {
@@ -78,5 +84,5 @@ export function resultsIn(
   }
   // This attempt has not run, but an earlier one may have.
   const outcome = isRepeat || result.has(ResponseFlag.mayHaveApplied) ? 'unknown' : 'none'
-  return new SunwiseError(code, refusalTexts[code] ?? messageOf(code), { outcome })
+  return new SunwiseError(code, textOf(code), { outcome })
 }

@@ -22,6 +22,8 @@ const words: Readonly<Partial<Record<ErrorCode, string>>> = {
   STORE_FULL: 'OOM',
   DISK_FULL: 'OOM',
   WRONG_TYPE: 'WRONGTYPE',
+  // The code is retryable for the rest of a batch, but a command would fail again.
+  RESPONSE_LIMIT: 'ERR',
 }
 
 /**

@@ -91,5 +91,5 @@ test('Atomic reads of all sizes up to the limit succeed, also in MULTI (slow)', 
   assert.deepEqual(await client.callPatiently('MGET', keys[0]!, keys[1]!), [medium, medium])
   // Beyond the limit of a transaction, a turn does not help.
   for (const key of numbered('{large}', 9)) await client.callPatiently('SET', key, 'x'.repeat(1_000_000))
-  assert.match(await receive(server.port, [['MGET', ...numbered('{large}', 9)]], 9e6), /RESPONSE_LIMIT/)
+  assert.match(await receive(server.port, [['MGET', ...numbered('{large}', 9)]], 9e6), /ERR .*8 MiB together/)
 })

@@ -184,7 +184,7 @@ export class RetriedCall<Result = unknown> {
       this.#fail('PRECONDITION_FAILED', `other writers came first until the time ran out. ${advice}`)
     } else if (this.isInFunction)
       this.#fail('TIMEOUT', 'its function was still running when the time ran out. Make it faster, or raise timeoutMs')
-    else this.#fail('TIMEOUT', 'the time ran out before its write. Try again, or raise timeoutMs')
+    else this.#fail('TIMEOUT', 'the time ran out before it had written anything. Try again, or raise timeoutMs')
   }
 
   /** Fails the call because its function writes a key that it has read. Returns the error for that write. */

@@ -40,7 +40,7 @@ export type Attempts = {
   readonly keys: readonly OwnKey[]
   /** Makes one attempt, and returns the calls that had a conflict. @throws the error of the oldest call */
   attempt(): Promise<readonly RetriedCall[]>
-  /** Whether the latest attempt has come further than all before it, so that the next needs no pause. */
+  /** Whether the latest attempt has come further than all before it, so that its conflict does not count. */
   hasAdvanced?(): boolean
   /** Runs as soon as no call is left. */
   onEnd?(): void
@@ -144,7 +144,8 @@ export class RetryLoop<Call extends RetriedCall> implements CallOwner {
       const losers = await attempts.attempt()
       if (losers.length === 0) return this.turn.leave()
       if (!this.#isInTurn || this.turn.wait !== undefined) return oldest.restart()
-      if (attempts.hasAdvanced?.() === true) return
+      // This happens at most once for each key that a transaction can have.
+      if (attempts.hasAdvanced?.() === true) return this.recordProgress()
       for (const call of losers) call.conflicts++
       if (oldest.conflicts <= conflictsMin) this.recordProgress()
       await pause(oldest, awakeNow() - beganMs)
