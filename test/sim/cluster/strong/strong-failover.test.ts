@@ -175,3 +175,19 @@ test('Strong failover: during a move, a write also needs a majority of the new r
   const { error } = client.attempt(leader, key, 'on the old majority')
   assert.deepEqual([error?.code, sim.assignmentOf(key).stage], ['QUORUM_NOT_MET', 'writeBothReadOld'])
 })
+
+test('Strong failover: a write that was lost with its leader succeeds within a second, even if the leader restarts at once', () => {
+  const { sim, client, leader, second } = simCluster('quick restart')
+  leader.kill()
+  const beganMs = sim.events.nowMs
+  const attempt = client.begin(second, key, 'second')
+  sim.pass(100)
+  // The new process responds to pings, so the leader never seems silent. Only the reset of the
+  // connection tells the second node that its request is lost.
+  second.act(({ peers }) => peers.lost(leader.name))
+  leader.start()
+  assert.ok(sim.passUntil(() => attempt.isDone, 5000))
+  assert.equal(attempt.error, undefined)
+  assert.ok(sim.events.nowMs - beganMs < 1000, `The write took ${sim.events.nowMs - beganMs} ms`)
+  assert.deepEqual(client.values(second, key), ['second'])
+})
