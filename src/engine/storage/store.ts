@@ -47,7 +47,7 @@ import { ShardPartitions } from './partitions/shard-partitions.ts'
 import { bucketIdAt, type DecodedValues, decodeRecord, keyBytesAt, recordHeaderBytes, slotAt } from './record.ts'
 import { ControlWord } from './shard-memory.ts'
 import { Flusher } from './space/flusher.ts'
-import { type AllocationKind, MemoryBudget, type MemoryBudgetOptions } from './space/memory-budget.ts'
+import { type AllocationKind, MemoryBudget, type MemoryBudgetOptions, segmentNotReady } from './space/memory-budget.ts'
 import { Purger } from './space/purger.ts'
 import { Recycler } from './space/recycler.ts'
 import { StoreMaintenance } from './store-maintenance.ts'
@@ -429,10 +429,7 @@ export class ShardStore {
     }
     if (log.groups !== groupsBefore) this.#onWritten()
     if (address === 0) {
-      this.refusal =
-        log.failure ??
-        log.spaceError ??
-        new SunwiseError('OVERLOADED', 'Cannot store the value now: the next log segment is being prepared; try again')
+      this.refusal = log.failure ?? log.spaceError ?? segmentNotReady()
       log.prepare()
     }
     return address

@@ -183,10 +183,10 @@ export class MemoryBudget {
     }
     if (growthBytes > 0 && this.#log.isLowOnSpace && !this.#log.hasSpare) {
       // The rest of the last segment is for deletes and the recycler, which free memory by
-      // themselves.
-      return (
-        this.#log.spaceError ?? new SunwiseError('DISK_FULL', 'Cannot store the value: the disk is full; free space')
-      )
+      // themselves. Say the disk was full an hour ago, and the log has only reused its files since.
+      // It still counts as low on space, although the next segment is about to be ready. So the
+      // write waits for that segment, and only an error of the disk refuses it.
+      return this.#log.spaceError ?? segmentNotReady()
     }
     return undefined
   }
@@ -304,4 +304,8 @@ function refusalOf(failure: SunwiseError): SunwiseError {
   const code = failure.code === 'DISK_FULL' ? 'DISK_FULL' : 'OVERLOADED'
   const message = `Cannot store the value: memory is full and cannot be flushed to disk: ${failure.message}`
   return new SunwiseError(code, message, { outcome: 'none', cause: failure })
+}
+
+export function segmentNotReady(): SunwiseError {
+  return new SunwiseError('OVERLOADED', 'Cannot store the value now: the next log segment is being prepared; try again')
 }

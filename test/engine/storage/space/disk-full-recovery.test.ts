@@ -193,6 +193,31 @@ test('A disk too full for deletes refuses them, loses nothing, and recovers with
   node.readAll()
 })
 
+test('A log that once found the disk full refuses no write after the disk has space again (slow)', () => {
+  const node = new SmallDiskNode({ seed: 6, capacityBytes: 4096 * KiB })
+  const { log } = node.fixture.shards[0]!.store
+  let written = 0
+  /** Writes more than a segment holds in one iteration, so that the log opens its spare segment. */
+  const burst = (): (string | undefined)[] => {
+    const results = Array.from({ length: 40 }, () => node.write(node.key(keyOf(written)), textFor(written++), {}))
+    node.settle()
+    return results.map(({ error }) => error?.code)
+  }
+  node.pass(1000)
+  // Flushes leave files of free segments. The log uses them again, so it needs no new file later.
+  for (let count = 0; count < 10; count++) burst()
+  node.disk.fail({ kind: 'create', error: 'ENOSPC', times: Infinity })
+  while (log.spaceErrors === 0) {
+    assert.ok(written < 2000, 'The log meets the full disk')
+    burst()
+  }
+  node.disk.heal()
+  node.pass(5000)
+  assert.equal(node.reserve.isFull, false)
+  for (let count = 0; count < 5; count++) assert.deepEqual(burst().filter(Boolean), [])
+  node.readAll()
+})
+
 test('A node with a full disk starts, serves reads, accepts deletes and recovers (nightly)', () => {
   const node = new SmallDiskNode({ seed: 3, shards: 2, capacityBytes: 4096 * KiB, reserveBytes: 128 * KiB })
   node.pass(1000)
