@@ -16,6 +16,7 @@ import { SeededRandom } from '../src/base/seeded-random.ts'
 import type { BatchOperation } from '../src/client/api/store.ts'
 import { type LocalStore, open } from '../src/index.ts'
 import { partitionOfSlot, slotOfKey } from '../src/model/slots.ts'
+import { expectCoverage } from './support/coverage.ts'
 import { temporaryDirectory } from './support/temporary-directory.ts'
 import { scale, seed } from './tier.ts'
 
@@ -166,7 +167,7 @@ test('A store larger than its memory agrees with a map and LMDB after random ope
     await store.close()
   }
   t.diagnostic(JSON.stringify({ ...tally, keys: model.size }))
-  for (const [what, count] of Object.entries(tally)) assert.ok(count > 0, `Some ${what}`)
+  expectCoverage(t, tally, Object.keys(tally))
 })
 
 function rowOf(bucket: number, key: Buffer): Buffer {

@@ -28,7 +28,7 @@ if (!(requestedScale > 0) || !Number.isSafeInteger(seed))
 /** Multiplies time limits and the cases of short tests. It is at least 1, because only long tests shrink. */
 export const scale = Math.max(1, requestedScale)
 
-/** Whether long tests have all their cases. Only then may a test demand that a rare case occurred. */
+/** Whether long tests have all their cases. A quota that needs them is checked only then. */
 export const isFullSize = requestedScale >= 1
 
 /** Returns the number of cases of a long test that has `fullCount` at its full size: at least one. */

@@ -33,6 +33,19 @@ jobs:
           name: test-results-${{ matrix.part }}
           path: test-results/
 
+  quotas:
+    name: Quotas of random tests, at their full size and with the default seed
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-node@v5
+        with: { node-version: 24, cache: npm }
+      - uses: mamba-org/setup-micromamba@v2
+      - run: npm ci && .ci/install-programs all
+      - run: git grep -lz expectCoverage -- '*.test.ts' | xargs -0 npm run test:all --
+        env: { SUNWISE_TEST_SEED: 1 }
+
   sweep:
     name: 500 new seeds of the simulator
     runs-on: ubuntu-24.04

@@ -14,6 +14,7 @@ import { ClusterSim } from '../sim/cluster/cluster-sim.ts'
 import { nextBuild } from '../sim/cluster/faults/upgrades.ts'
 import { profileOf, upgradePrefix } from '../sim/cluster/profile.ts'
 import type { SimNode } from '../sim/cluster/sim-node.ts'
+import { expectCoverage } from '../support/coverage.ts'
 import { cases, isFullSize, seed } from '../tier.ts'
 
 const [old, next] = [supportedVersions.newest, nextBuild.newest]
@@ -133,7 +134,7 @@ test('A member that has lost its disk takes the version of its cluster (slow)', 
   assert.deepEqual(cluster.versions(), all(next, next))
 })
 
-test('Upgrades and rollbacks among other faults break no guarantee (slow)', () => {
+test('Upgrades and rollbacks among other faults break no guarantee (slow)', (t) => {
   let raised = 0
   for (let index = 0; index < cases(8); index++) {
     const sim = new ClusterSim(profileOf(`${upgradePrefix}${1000 * seed + index}`, 200))
@@ -142,5 +143,5 @@ test('Upgrades and rollbacks among other faults break no guarantee (slow)', () =
     assert.deepEqual(result.violations, [], `seed ${result.seed}`)
     raised += result.faults['versionRaised'] ?? 0
   }
-  if (isFullSize) assert.ok(raised > 0, 'Some run raises the version under load')
+  if (isFullSize) expectCoverage(t, { raised }, ['raised'])
 })

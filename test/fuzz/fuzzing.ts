@@ -5,6 +5,7 @@
  */
 import { type TestContext, test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
+import { expectCoverage } from '../support/coverage.ts'
 import { scale, seed } from '../tier.ts'
 
 /** Target number of executions, unless the time limit ends the run first. */
@@ -65,8 +66,7 @@ export function fuzz(name: string, makeOptions: (t: TestContext) => FuzzOptions)
     t.diagnostic(
       `seed ${seed}: ${executions} executions in ${Math.round(performance.now() - startMs)} ms, ${accepted} accepted`,
     )
-    if (accepted === 0) throw new Error('No input was accepted: the fuzzer knows no valid one')
-    if (accepted === executions) throw new Error('No input was refused')
+    expectCoverage(t, { accepted, refused: executions - accepted }, ['accepted', 'refused'])
   })
 }
 

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { describe, it } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
+import { expectCoverage } from '../support/coverage.ts'
 import { scale, seed } from '../tier.ts'
 import { checkLinearizable, describeCall } from './checker.ts'
 import { type Call, type Expiry, isWrite, type Operation, type Outcome, type Result } from './model.ts'
@@ -256,12 +257,10 @@ describe('the linearizability checker', () => {
     })
   }
 
-  it('agrees with brute force on small random histories (slow)', () => {
+  it('agrees with brute force on small random histories (slow)', (t) => {
     const random = new SeededRandom(seed)
     const counts = { linearizable: 0, violation: 0, undecided: 0 }
-    const hasEnough = (): boolean => counts.violation > 60 * scale && counts.linearizable > 60 * scale
-    // Violations are rare, so some seeds need more histories.
-    for (let round = 0; round < (hasEnough() ? 600 : 1200) * scale; round++) {
+    for (let round = 0; round < 600 * scale; round++) {
       const history = randomHistory(random, 6, 3, 0.3)
       const index = random.below(history.length)
       const { outcome, ...victim } = history[index]!
@@ -278,7 +277,7 @@ describe('the linearizability checker', () => {
       assert.equal(kind, expected, history.map(describeCall).join('\n'))
       counts[kind] += 1
     }
-    assert.ok(hasEnough(), JSON.stringify(counts))
+    expectCoverage(t, counts, { violation: 60 * scale, linearizable: 60 * scale })
   })
 
   it('needs few steps for a long history of 64 clients, some with unknown outcomes (slow)', () => {

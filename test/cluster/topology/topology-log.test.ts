@@ -11,6 +11,7 @@ import { encodeTopology } from '../../../src/cluster/topology/topology-codec.ts'
 import { forcedEpochJump, TopologyLog, topologyHistoryMax } from '../../../src/cluster/topology/topology-log.ts'
 import { topologyLogCodec } from '../../../src/cluster/topology/topology-log-messages.ts'
 import { changeMembers, forceRemove } from '../../../src/cluster/topology/transitions.ts'
+import { expectCoverage } from '../../support/coverage.ts'
 import { scale, seed } from '../../tier.ts'
 import { putBucket } from './bucket-changes.ts'
 import {
@@ -209,7 +210,7 @@ test('TopologyLog: nodes agree on every epoch and apply changes once, despite fa
     }
   }
   t.diagnostic(`${runs} seeds, ${epochs} epochs, ${messages} messages and saves, ${wiped} disks lost`)
-  assert.ok(epochs > 10 * runs && wiped > runs / 2)
+  expectCoverage(t, { epochs, wiped }, { epochs: 10 * runs, wiped: runs / 2 })
 })
 
 /** Returns three voters. A majority accepted a change of the first, which cannot learn of it. */

@@ -18,6 +18,7 @@ import type { Callback, ResolvedBucket } from '../../../src/model/requests.ts'
 import { ClusterSim } from '../../sim/cluster/cluster-sim.ts'
 import { framesIn } from '../../sim/cluster/packets.ts'
 import { toBytes } from '../../support/bytes.ts'
+import { expectCoverage } from '../../support/coverage.ts'
 import { bytesOfFrame } from '../../support/engine/request-frames.ts'
 import { scale, seed } from '../../tier.ts'
 
@@ -156,6 +157,6 @@ for (const consistency of ['available', 'strong'] as const) {
       sim.dispose()
     }
     t.diagnostic(JSON.stringify(counts))
-    assert.ok(counts.failed > 0 && counts.succeeded > 0)
+    expectCoverage(t, counts, ['failed', 'succeeded'])
   })
 }

@@ -21,6 +21,7 @@ import { operationOf, putOf, requestOf, writerOf } from '../../model/versions/st
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { textOf, toBytes, toHex } from '../../support/bytes.ts'
+import { expectCoverage } from '../../support/coverage.ts'
 import { applyEntry, bytesOfFrame, entryOf, mergeEntry, writeEntry } from '../../support/engine/request-frames.ts'
 import { ShardFixture, send, strongBucket } from '../../support/engine/shard-fixture.ts'
 import { scale, seed } from '../../tier.ts'
@@ -245,7 +246,8 @@ test('KeyWriter: entries give the same results and records in place as when they
     }
   }
   t.diagnostic(`In place: ${[...inPlace].sort().join('; ')}`)
-  assert.equal(inPlace.size, 14, 'Each kind of entry ran in place, on records in memory and in tables')
+  // Each of the seven kinds of entries must run in place, on records in memory and in tables.
+  expectCoverage(t, { kindsInPlace: inPlace.size }, { kindsInPlace: 14 })
 })
 
 test('KeyWriter: common entries are applied in place', () => {

@@ -16,6 +16,7 @@ import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { SimJobs } from '../../sim/sim-jobs.ts'
 import { textOf, toBytes } from '../../support/bytes.ts'
+import { expectCoverage } from '../../support/coverage.ts'
 import { bucketOf, directoryOf, type Result, ShardFixture, send } from '../../support/engine/shard-fixture.ts'
 import { tableJobs } from '../../support/engine/sim-store.ts'
 import { fc } from '../../support/property.ts'
@@ -269,11 +270,10 @@ for (const [shards, completions] of [
       { numRuns: Math.ceil(4 * scale), endOnFailure: true },
     )
     t.diagnostic(JSON.stringify(tally))
-    for (const [what, count] of Object.entries(tally)) {
-      // Immediate operations are never in progress, so a pin cannot meet a retirement.
-      if (what === 'inRetirement') assert.equal(count > 0, completions === 'queued', `${count} in a retirement`)
-      else assert.ok(count > 0, `Some ${what}`)
-    }
+    // Immediate operations are never in progress, so a pin cannot meet a retirement.
+    if (completions !== 'queued') assert.equal(tally.inRetirement, 0)
+    const expected = Object.keys(tally).filter((what) => what !== 'inRetirement' || completions === 'queued')
+    expectCoverage(t, tally, expected)
   })
 }
 

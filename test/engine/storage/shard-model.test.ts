@@ -5,6 +5,7 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { expectCoverage } from '../../support/coverage.ts'
 import { fc } from '../../support/property.ts'
 import { cases, isFullSize } from '../../tier.ts'
 import { StorageWorkload, type StorageWorkloadOptions } from './workload/storage-workload.ts'
@@ -70,11 +71,10 @@ function runModel(name: string, runs: number, steps: number, options: RunOptions
       { numRuns: cases(runs), ...(exceedsMemory ? { endOnFailure: true } : {}) },
     )
     t.diagnostic(JSON.stringify(sum))
-    if (!isFullSize) return
-    const occurred = (event: string): boolean => (sum[event] ?? 0) > 0
-    for (const event of commonEvents) assert.ok(occurred(event), `Some ${event}`)
-    assert.deepEqual(tableEvents.filter(occurred), exceedsMemory ? tableEvents : [])
-    assert.equal(occurred('reshards'), changesShards)
+    const expected = [...commonEvents, ...(exceedsMemory ? tableEvents : []), ...(changesShards ? ['reshards'] : [])]
+    for (const event of [...tableEvents, 'reshards'])
+      if (!expected.includes(event)) assert.ok(!sum[event], `No ${event}`)
+    if (isFullSize) expectCoverage(t, sum, expected)
   })
 }
 

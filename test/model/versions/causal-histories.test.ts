@@ -13,6 +13,7 @@ import {
   type Version,
   type VersionSet,
 } from '../../../src/model/versions/version-set.ts'
+import { expectCoverage } from '../../support/coverage.ts'
 import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
 import {
@@ -49,8 +50,7 @@ function testHistories(context: TestContext, kinds: readonly Operation[0][], has
     { numRuns: runs },
   )
   context.diagnostic(`${commands} commands, ${collected} keys collected`)
-  assert.ok(commands >= runs * 40, 'runs are long enough to mean something')
-  if (hasDotSets) assert.ok(collected >= runs, 'tombstones are purged while writes continue')
+  expectCoverage(context, { commands, collected }, { commands: 40 * runs, collected: hasDotSets ? runs : 0 })
 }
 
 test('Causal histories: version sets show exactly the maximal writes seen, and converge (slow)', (context) => {

@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { DotSet, dotsAheadMax, isNormalForm } from '../../../src/model/versions/dot-set.ts'
 import { type ActorTable, counterMax } from '../../../src/model/versions/version-set.ts'
 import { fromHex, toHex } from '../../support/bytes.ts'
+import { expectCoverage } from '../../support/coverage.ts'
 import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
 
@@ -224,7 +225,7 @@ test('DotSet.decode() returns the reason why bytes are invalid', () => {
   decoded(fromHex(`${header}${actor0}${base1}0008${'00000000'.repeat(2047)}01000000`))
 })
 
-test('DotSet.decode() refuses every truncation, and never throws on damaged or random bytes', () => {
+test('DotSet.decode() refuses every truncation, and never throws on damaged or random bytes', (t) => {
   const bytes = dotSetOf([0, 1], [0, 40], [1, 2], [2, 1], [2, 2]).encode(actors)
   for (let length = 0; length < bytes.length; length++) {
     assert.equal(DotSet.decode(bytes, 0, length, indexOf), 'length')
@@ -250,7 +251,8 @@ test('DotSet.decode() refuses every truncation, and never throws on damaged or r
     }),
     { numRuns: 2000 * scale },
   )
-  assert.ok(dotSets > 0, 'the fuzz reaches the end of the decoder')
+  // The fuzz must reach the end of the decoder.
+  expectCoverage(t, { dotSets }, ['dotSets'])
 })
 
 test('isNormalForm() accepts only the one encoding of the dots of an actor', () => {

@@ -17,6 +17,7 @@ import {
   type Version,
   type VersionSet,
 } from '../../../src/model/versions/version-set.ts'
+import { expectCoverage } from '../../support/coverage.ts'
 import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
 import { contextOf, dotsOf, mutationOf, plainActors } from './sets.ts'
@@ -229,7 +230,7 @@ for (const [title, keepsAllIds] of [
   ['replicas converge, lose no write, and no replaced write returns', false],
   ['if all ids are kept, the order of merges does not matter', true],
 ] as const) {
-  test(`Stamped writes: ${title} (slow)`, () => {
+  test(`Stamped writes: ${title} (slow)`, (t) => {
     const numRuns = Math.ceil(300 * scale)
     let duplicates = 0
     fc.assert(
@@ -238,7 +239,7 @@ for (const [title, keepsAllIds] of [
       }),
       { numRuns },
     )
-    assert.ok(duplicates >= numRuns / 2, `Replicas held duplicates only ${duplicates} times`)
+    expectCoverage(t, { duplicates }, { duplicates: numRuns / 2 })
   })
 }
 

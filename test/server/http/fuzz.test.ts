@@ -13,6 +13,7 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import type { WriteOperation } from '../../../src/model/requests.ts'
 import { RequestFields } from '../../../src/server/http/parsing/request-fields.ts'
 import { RequestParser } from '../../../src/server/http/parsing/request-parser.ts'
+import { expectCoverage } from '../../support/coverage.ts'
 import { scale, seed } from '../../tier.ts'
 import { chunked, knownPipelines, pipelineOf, randomPieces } from './fuzzed-requests.ts'
 import { Harness, handOverField } from './http-harness.ts'
@@ -73,7 +74,8 @@ test("Every request that the fast path's parser accepts means the same to Node's
     acceptedCount += accepted.length
   })
   context.diagnostic(`The parser accepted ${acceptedCount} requests`)
-  assert.ok(acceptedCount > requestsPerTest / 2 && acceptedCount < 0.9 * requestsPerTest)
+  const counts = { accepted: acceptedCount, refused: requestsPerTest - acceptedCount }
+  expectCoverage(context, counts, { accepted: requestsPerTest / 2, refused: requestsPerTest / 10 })
 })
 
 /** A whole server that gets its connections without a network, and logs its operations. */
@@ -221,6 +223,14 @@ test("A connection runs exactly the requests that Node's parser finds, on whiche
   })
   const { handedOver } = subject.harness
   context.diagnostic(JSON.stringify({ ...total, handedOver }))
-  assert.ok(handedOver > total.served / 10 && handedOver < total.served / 2, 'Both paths served requests')
-  assert.ok(total.operations > requestsPerTest / 3 && total.malformed > requestsPerTest / 20)
+  expectCoverage(
+    context,
+    { ...total, handedOver, fastPath: total.served - handedOver },
+    {
+      handedOver: total.served / 10,
+      fastPath: total.served / 2,
+      operations: requestsPerTest / 3,
+      malformed: requestsPerTest / 20,
+    },
+  )
 })

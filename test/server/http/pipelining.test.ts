@@ -6,6 +6,7 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import type { WriteOperation } from '../../../src/model/requests.ts'
 import { Handover } from '../../../src/server/http/handover.ts'
 import { Scheduler } from '../../../src/server/scheduler.ts'
+import { expectCoverage } from '../../support/coverage.ts'
 import { until, untilSteady } from '../../support/wait.ts'
 import { scale, seed } from '../../tier.ts'
 import type { ControlledRouter } from './controlled-router.ts'
@@ -78,7 +79,7 @@ function stepOf(model: Map<string, string>, value: string, random: SeededRandom)
   return { request: withBody('POST /v1/batch/strong', batch, 'Content-Type: application/json'), status: 200 }
 }
 
-test('Pipelined requests of one key keep their order, in every spelling and across both paths (slow)', async () => {
+test('Pipelined requests of one key keep their order, in every spelling and across both paths (slow)', async (t) => {
   await using harness = await Harness.start()
   harness.addStrongBucket()
   const random = new SeededRandom(seed)
@@ -96,8 +97,9 @@ test('Pipelined requests of one key keep their order, in every spelling and acro
       if (body !== undefined) assert.equal(responses[index]!.body, body, what)
     }
   }
-  assert.ok(seen.inFlightMax >= 3, 'Requests run concurrently')
-  assert.ok(harness.handedOver > requests / 10 && harness.handedOver < requests / 2, 'Both paths served requests')
+  const { handedOver } = harness
+  const counts = { inFlightMax: seen.inFlightMax, handedOver, fastPath: requests - handedOver }
+  expectCoverage(t, counts, { inFlightMax: 3, handedOver: requests / 10, fastPath: requests / 2 })
 })
 
 test('Increments of one key run together, but not with its other requests or with a condition or an opposite bound', async () => {

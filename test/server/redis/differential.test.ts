@@ -6,6 +6,7 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { connect } from '../../../src/client/connect.ts'
 import { dataCommands } from '../../../src/model/redis/data-commands.ts'
 import { randomArgs } from '../../model/redis/random-commands.ts'
+import { expectCoverage } from '../../support/coverage.ts'
 import { lacksProgram, programPath } from '../../support/facilities.ts'
 import { type Resp, RespClient, startRedisServer } from '../../support/redis.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
@@ -92,16 +93,16 @@ describe('Sunwise replies like redis-server (slow)', { skip }, () => {
   after(() => held.disposeAsync())
 
   for (const version of [2, 3]) {
-    test(`Random commands and transactions have the same replies in RESP${version}`, async () => {
+    test(`Random commands and transactions have the same replies in RESP${version}`, async (t) => {
       using sunwise = await RespClient.connect(ports[0]!)
       using redis = await RespClient.connect(ports[1]!)
       const both = (args: Args): Promise<[Resp, Resp]> => Promise.all([sunwise.call(...args), redis.call(...args)])
       const random = new SeededRandom(`${seed}/${version}`)
-      const succeeded = new Set<string>()
+      const succeeded: Record<string, number> = {}
       const recent: Args[] = []
       const check = (args: Args, ours: Resp, theirs: Resp): void => {
         if (recent.push(args) > 20) recent.shift()
-        if (!Object.hasOwn(Object(theirs), 'error')) succeeded.add(nameOf(args))
+        if (!Object.hasOwn(Object(theirs), 'error')) succeeded[nameOf(args)] = 1
         assertAlike(args, ours, theirs, inspect({ recent, ours, theirs }, { depth: 5, breakLength: 120 }))
       }
       const transact = async (): Promise<void> => {
@@ -124,7 +125,7 @@ describe('Sunwise replies like redis-server (slow)', { skip }, () => {
         check(args, ours, theirs)
         if (diverging.test(nameOf(args))) await align(redis, args, ours, theirs)
       }
-      assert.deepEqual([...succeeded].sort(), [...dataCommands.keys()].sort())
+      expectCoverage(t, succeeded, [...dataCommands.keys()])
     })
   }
 })

@@ -5,6 +5,7 @@ import { FrameKind } from '../../../src/engine/frames/frame.ts'
 import { decodeSet } from '../../../src/engine/storage/portable-record.ts'
 import { ActorRegistry } from '../../../src/model/versions/actor-registry.ts'
 import { sumOfCounts } from '../../support/counts.ts'
+import { expectCoverage } from '../../support/coverage.ts'
 import { cases, seed as firstSeed, isFullSize, seeds } from '../../tier.ts'
 import { ClusterSim, type ClusterSimOptions, type FaultKind, faultKinds, losingKinds } from './cluster-sim.ts'
 import { Channel, tap, tapData } from './message-tap.ts'
@@ -59,10 +60,10 @@ test('ClusterSim: without faults every write succeeds, and a lone blind writer c
   assert.ok(Math.max(...shown) <= 1, 'Sequential writes create no siblings')
 })
 
-test('ClusterSim: all faults together cause no lost writes, resurrected deletes or stale quorum reads (slow)', () => {
+test('ClusterSim: all faults together cause no lost writes, resurrected deletes or stale quorum reads (slow)', (t) => {
   let acked = 0
   for (const seed of seeds(30)) acked += run({ seed: `all ${seed}`, nodes: 3 + (seed % 5) }).workload.acked
-  assert.ok(acked > 40 * cases(30), `${acked} writes were acknowledged`)
+  expectCoverage(t, { acked }, { acked: 40 * cases(30) })
 })
 
 test('ClusterSim: seeds of the sweep break no promise (slow)', () => sweep(firstSeed, cases(40)))
@@ -71,7 +72,7 @@ test('ClusterSim: a few seeds of the sweep break no promise', () => sweep(firstS
 
 test('ClusterSim: further seeds of the sweep break no promise (nightly)', () => sweep(firstSeed + cases(40), cases(60)))
 
-test('ClusterSim: reads of hot keys that race writes are never stale, and never go back (slow)', () => {
+test('ClusterSim: reads of hot keys that race writes are never stale, and never go back (slow)', (t) => {
   const results = Array.from({ length: cases(10) }, (_, index) => {
     const sim = new ClusterSim(profileOf(hotKeySeedOf(firstSeed + index), sweepOperations))
     const { violations, settledReads } = sim.run()
@@ -79,9 +80,7 @@ test('ClusterSim: reads of hot keys that race writes are never stale, and never 
     sim.dispose()
     return settledReads
   })
-  const used = sumOfCounts(results)
-  if (!isFullSize) return
-  for (const rule of ['quorum', 'median']) assert.ok(used[rule]! > 0, `Some read was settled by: ${rule}`)
+  if (isFullSize) expectCoverage(t, sumOfCounts(results), ['quorum', 'median'])
 })
 
 test('ClusterSim: reads never go back while single replicas move (slow)', () => {
@@ -161,7 +160,7 @@ for (const [prefix, { title, seedCount, optionsOf }] of Object.entries(faultMixe
   })
 }
 
-test('ClusterSim: writes acknowledged by fallbacks survive rolling crashes and a lost replica disk (slow)', () => {
+test('ClusterSim: writes acknowledged by fallbacks survive rolling crashes and a lost replica disk (slow)', (t) => {
   const keys = Array.from({ length: 40 }, (_, index) => `{tag${index % 10}}key${index}`)
   for (const seed of seeds(3)) {
     const sim = new ClusterSim({ seed: `fallbacks ${seed}`, nodes: 5, operations: 0, faults: [], keys, degrades: true })
@@ -173,7 +172,7 @@ test('ClusterSim: writes acknowledged by fallbacks survive rolling crashes and a
     for (const sleeper of sleepers) sleeper.kill()
     sim.passUntilNoticed()
     let acked = 0
-    let stoodIn = 0
+    let storedByFallbacks = 0
     for (const key of keys) {
       const bytes = Buffer.from(key)
       writer.act(({ router }) =>
@@ -181,12 +180,12 @@ test('ClusterSim: writes acknowledged by fallbacks survive rolling crashes and a
           assert.equal(error, undefined)
           assert.ok(response!.receipt.durable)
           acked++
-          if (response!.receipt.nodes!.some(({ isFallback }) => isFallback)) stoodIn++
+          if (response!.receipt.nodes!.some(({ isFallback }) => isFallback)) storedByFallbacks++
         }),
       )
     }
     assert.ok(sim.passUntil(() => acked === keys.length, 5000))
-    assert.ok(stoodIn > 5, `fallbacks stored ${stoodIn} writes`)
+    expectCoverage(t, { storedByFallbacks }, { storedByFallbacks: 6 })
     sim.stopEachInTurn(seed % 2 === 0 ? 'power' : 'kill')
     loser.loseDisk()
     for (const sleeper of sleepers) sleeper.start()

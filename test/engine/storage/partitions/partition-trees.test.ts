@@ -21,6 +21,7 @@ import { SimClock } from '../../../sim/sim-clock.ts'
 import { SimDisk } from '../../../sim/sim-disk.ts'
 import { SimJobs } from '../../../sim/sim-jobs.ts'
 import { toBytes } from '../../../support/bytes.ts'
+import { expectCoverage } from '../../../support/coverage.ts'
 import { isWholeTree } from '../../../support/engine/hash-trees.ts'
 import { mergeEntry, writeEntry } from '../../../support/engine/request-frames.ts'
 import { ShardFixture } from '../../../support/engine/shard-fixture.ts'
@@ -309,9 +310,16 @@ test('PartitionTrees: trees match the data during and after writes, flushes and 
       }
     }
     run.stop()
-    const { passes, requested, kept, followed, flushes, compactions, checks, listings } = run.tally
-    const areTrees = passes > 20 && requested > 100 && kept > 50 && followed > 20 && checks > 0 && listings > 50
-    assert.ok(areTrees && flushes > 5 && compactions > 2, `seed ${seed + index}: ${JSON.stringify(run.tally)}`)
+    expectCoverage(t, run.tally, {
+      passes: 21,
+      requested: 101,
+      kept: 51,
+      followed: 21,
+      checks: 1,
+      listings: 51,
+      flushes: 6,
+      compactions: 3,
+    })
   }
 })
 

@@ -32,13 +32,14 @@ import {
 import { StateView, valueToBytes } from '../../../../src/model/versions/merging/view.ts'
 import { type WriteNumber, WriteNumbers } from '../../../../src/model/write-numbers.ts'
 import { sumOfCounts } from '../../../support/counts.ts'
+import { expectCoverage } from '../../../support/coverage.ts'
 import { lowerLimits } from '../../../support/limits.ts'
 import { fc } from '../../../support/property.ts'
 import { scale, seed } from '../../../tier.ts'
 import { KeyModel } from './model.ts'
 
 for (const withExpiry of [false, true]) {
-  test(`Merging: replicas show what a model says, ${withExpiry ? 'with' : 'without'} expiries (slow)`, () => {
+  test(`Merging: replicas show what a model says, ${withExpiry ? 'with' : 'without'} expiries (slow)`, (t) => {
     const counts = { purges: 0, duplicates: 0, refusals: 0, revivals: 0, spared: 0 }
     for (let run = 0; run < 150 * scale; run++) {
       const name = `${seed} ${run}`
@@ -46,14 +47,10 @@ for (const withExpiry of [false, true]) {
       assert.doesNotThrow(() => model.run(150), `The seed is "${name}"`)
       for (const name of Object.keys(counts) as (keyof typeof counts)[]) counts[name] += model.counts[name]
     }
-    const { revivals, spared, ...others } = counts
-    assert.ok(
-      [...Object.values(others), withExpiry ? revivals : spared].every((count) => count > 20),
-      JSON.stringify(counts),
-    )
+    expectCoverage(t, counts, { purges: 21, duplicates: 21, refusals: 21, [withExpiry ? 'revivals' : 'spared']: 21 })
   })
 
-  test(`Merging: SET NX does what a model says, ${withExpiry ? 'with' : 'without'} expiries (slow)`, () => {
+  test(`Merging: SET NX does what a model says, ${withExpiry ? 'with' : 'without'} expiries (slow)`, (t) => {
     const counts = sumOfCounts(
       Array.from({ length: 30 * scale }, (_, run) => {
         const model = new KeyModel(`${seed} ${run}`, withExpiry, true)
@@ -61,7 +58,7 @@ for (const withExpiry of [false, true]) {
         return model.nxCounts
       }),
     )
-    for (const name of ['winners', 'losers', 'lateCopies']) assert.ok(counts[name]! > 0, JSON.stringify(counts))
+    expectCoverage(t, counts, ['winners', 'losers', 'lateCopies'])
   })
 }
 

@@ -16,6 +16,7 @@ import {
 import { isSettled, runStep } from '../../../../src/model/versions/strong/step.ts'
 import { emptyVersionSet, metadataHeadBytes, type VersionSet } from '../../../../src/model/versions/version-set.ts'
 import { textOf, toBytes } from '../../../support/bytes.ts'
+import { expectCoverage } from '../../../support/coverage.ts'
 import { scale, seed } from '../../../tier.ts'
 import { nowMs, operationOf, putOf, requestOf, writerOf } from './requests.ts'
 
@@ -116,7 +117,7 @@ function verified(
   return map
 }
 
-test('runStep() equals a map that runs each request once, through new terms, expiry and full steps (slow)', () => {
+test('runStep() equals a map that runs each request once, through new terms, expiry and full steps (slow)', (t) => {
   const tally = { repeats: 0, failures: 0, postponed: 0 }
   for (let run = 0; run < 40 * scale; run++) {
     const random = new SeededRandom(`steps ${seed} ${run}`)
@@ -171,10 +172,7 @@ test('runStep() equals a map that runs each request once, through new terms, exp
       }
     }
   }
-  assert.ok(
-    Object.values(tally).every((count) => count > 100),
-    JSON.stringify(tally),
-  )
+  expectCoverage(t, tally, { repeats: 101, failures: 101, postponed: 101 })
 })
 
 test('runStep() writes nothing for a read, except a record of an earlier term, which keeps its ETag', () => {

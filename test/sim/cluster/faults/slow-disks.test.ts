@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { expectCoverage } from '../../../support/coverage.ts'
 import { cases, seed } from '../../../tier.ts'
 import { ClusterSim } from '../cluster-sim.ts'
 import { LargePartition } from '../large-partition.ts'
@@ -39,20 +40,18 @@ for (const shardBlocks of [true, false]) {
 }
 
 for (const prefix of ['', strongPrefix, sitesPrefix, mergingPrefix, watchPrefix]) {
-  test(`Slow disks: seeds like ${prefix}7 keep all guarantees, and come to rest (nightly)`, () => {
+  test(`Slow disks: seeds like ${prefix}7 keep all guarantees, and come to rest (nightly)`, (t) => {
     const count = cases(2)
     const all = Array.from({ length: 10 * count }, (_, index) =>
       profileOf(prefix + slowDiskNumberOf(seed + index), 200),
     )
     const slow = all.filter(({ faults }) => faults.includes('slowDisk')).slice(0, count)
-    assert.equal(slow.length, count)
+    expectCoverage(t, { slowProfiles: slow.length }, { slowProfiles: count })
     for (const profile of slow) {
       const sim = new ClusterSim(profile)
       assert.deepEqual(sim.run().violations, [], `npm run sim -- --seed ${profile.seed} --ops 200`)
-      assert.ok(
-        sim.nodes.some(({ reads }) => reads.foregroundBytes > 0),
-        `${profile.seed} has read tables`,
-      )
+      const tableReaders = sim.nodes.filter(({ reads }) => reads.foregroundBytes > 0).length
+      expectCoverage(t, { tableReaders }, ['tableReaders'])
       sim.dispose()
     }
   })

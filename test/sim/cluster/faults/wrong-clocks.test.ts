@@ -1,6 +1,7 @@
 /** Clusters whose clocks jump: seeds of the sweep, and single cases step by step. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { expectCoverage } from '../../../support/coverage.ts'
 import { seeds } from '../../../tier.ts'
 import { ClusterSim, type ClusterSimOptions } from '../cluster-sim.ts'
 import { profileOf } from '../profile.ts'
@@ -24,11 +25,11 @@ function simCluster(options: Partial<ClusterSimOptions>) {
   return { sim, client, first, second, setClocks }
 }
 
-test('Wrong clocks: seeds with one or all clocks wrong are linearizable, and locks have one holder (slow)', () => {
+test('Wrong clocks: seeds with one or all clocks wrong are linearizable, and locks have one holder (slow)', (t) => {
   for (const index of seeds(6)) {
     const sim = new ClusterSim(profileOf(clockSeedOf(index), 200))
     assert.deepEqual(sim.run().violations, [], `npm run sim -- --seed ${sim.options.seed} --ops 200`)
-    assert.ok(sim.strong!.acked > 0)
+    expectCoverage(t, { acked: sim.strong!.acked }, ['acked'])
     sim.dispose()
   }
 })

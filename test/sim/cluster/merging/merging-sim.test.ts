@@ -270,8 +270,13 @@ const isComparison = (bytes: Uint8Array): boolean =>
 
 /** Returns the first runs from the suite's seed on that have tiny limits, or that do not. */
 function profilesOf(count: number, hasTinyLimits: boolean): ClusterSimOptions[] {
-  const all = Array.from({ length: 20 * count }, (_, index) => profileOf(`${mergingPrefix}${seed + index}`, 200))
-  return all.filter(({ mergingLimits }) => (mergingLimits !== undefined) === hasTinyLimits).slice(0, count)
+  const profiles: ClusterSimOptions[] = []
+  for (let number = seed; profiles.length < count; number++) {
+    assert.ok(number < seed + 1000 * count, 'Seeds draw runs of both kinds')
+    const profile = profileOf(mergingPrefix + number, 200)
+    if ((profile.mergingLimits !== undefined) === hasTinyLimits) profiles.push(profile)
+  }
+  return profiles
 }
 
 test('Merging: a random run keeps all guarantees', () =>

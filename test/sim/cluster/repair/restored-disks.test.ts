@@ -5,6 +5,7 @@ import { test } from 'node:test'
 import { saveIntervalMs } from '../../../../src/cluster/repair/peer-progress.ts'
 import { Channel } from '../../../../src/cluster/replica/peer-network.ts'
 import { putBucket } from '../../../cluster/topology/bucket-changes.ts'
+import { expectCoverage } from '../../../support/coverage.ts'
 import { cases, seed } from '../../../tier.ts'
 import { ClusterSim, type ClusterSimOptions, faultKinds } from '../cluster-sim.ts'
 import { tap, tapData } from '../message-tap.ts'
@@ -234,11 +235,11 @@ function run(name: string, faults: ClusterSimOptions['faults']): number {
   return sim.nodes.reduce((sum, { rollbacksNoticed }) => sum + rollbacksNoticed, 0)
 }
 
-test('Restored disks: reads miss nothing while one node is rolled back again and again (slow)', () => {
+test('Restored disks: reads miss nothing while one node is rolled back again and again (slow)', (t) => {
   let noticed = 0
   for (let index = 0; index < cases(3); index++)
     noticed += run(`rollback ${seed} ${index}`, ['rollback', 'rollback', 'loss', 'delay', 'partition'])
-  assert.ok(noticed > 0)
+  expectCoverage(t, { noticed }, ['noticed'])
 })
 
 test('Restored disks: no other fault is mistaken for a rollback (slow)', () => {

@@ -1,18 +1,19 @@
 /** Writers without a context never cause siblings. A read of siblings would throw in the library. */
 
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
+import { type TestContext, test } from 'node:test'
 import { SeededRandom } from '../../../../src/base/seeded-random.ts'
 import { standalone } from '../../../../src/buckets/router/standalone.ts'
 import { Router } from '../../../../src/buckets/router.ts'
 import { partitionOfKey } from '../../../../src/model/slots.ts'
+import { expectCoverage } from '../../../support/coverage.ts'
 import { cases, seed as firstSeed } from '../../../tier.ts'
 import { ClusterSim, type ClusterSimOptions, faultKinds, moveKinds, timeKinds } from '../cluster-sim.ts'
 import { SimClient } from '../sim-client.ts'
 import { clusterKey, type SimNode } from '../sim-node.ts'
 
 /** Runs clients that never send a context, and checks that no read or list shows two values. */
-function checkRun(options: Partial<ClusterSimOptions> & { readonly seed: string }): void {
+function checkRun(t: TestContext, options: Partial<ClusterSimOptions> & { readonly seed: string }): void {
   const sim = new ClusterSim({
     nodes: 3,
     operations: 300,
@@ -25,19 +26,20 @@ function checkRun(options: Partial<ClusterSimOptions> & { readonly seed: string 
   })
   assert.deepEqual(sim.run().violations, [], `seed ${options.seed}`)
   const counts = sim.history.observations.flatMap(({ shown }) => (shown === 'present' ? [] : shown.length))
-  assert.equal(Math.max(...counts), 1, `seed ${options.seed}`)
+  assert.ok(Math.max(...counts) <= 1, `seed ${options.seed}`)
+  expectCoverage(t, { valuesShown: Math.max(0, ...counts) }, ['valuesShown'])
   sim.dispose()
 }
 
-test('Blind writes: overlapping writes show one value, through faults and wrong clocks (slow)', () => {
-  checkRun({ seed: `blind ${firstSeed}` })
+test('Blind writes: overlapping writes show one value, through faults and wrong clocks (slow)', (t) => {
+  checkRun(t, { seed: `blind ${firstSeed}` })
 })
 
-test('Blind writes: no read shows siblings, at any level and while partitions move (nightly)', () => {
+test('Blind writes: no read shows siblings, at any level and while partitions move (nightly)', (t) => {
   for (let index = 0; index < cases(4); index++) {
     const seed = `blind ${firstSeed} ${index}`
-    checkRun({ seed, w: 'one', degrades: true })
-    checkRun({ seed, nodes: 5, faults: [...faultKinds, ...timeKinds, ...moveKinds] })
+    checkRun(t, { seed, w: 'one', degrades: true })
+    checkRun(t, { seed, nodes: 5, faults: [...faultKinds, ...timeKinds, ...moveKinds] })
   }
 })
 

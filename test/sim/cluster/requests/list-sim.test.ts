@@ -4,7 +4,7 @@
  */
 
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
+import { type TestContext, test } from 'node:test'
 import type { ErrorCode, SunwiseError } from '../../../../src/base/errors.ts'
 import type { StoredPage } from '../../../../src/cluster/replica/local-shards.ts'
 import { dataMessage } from '../../../../src/cluster/replica/peer-network.ts'
@@ -16,6 +16,7 @@ import type { ShardPage } from '../../../../src/engine/shard/list-codec.ts'
 import { decodePage, encodeList } from '../../../../src/engine/shard/list-codec.ts'
 import type { ListPage, ListRequestOptions } from '../../../../src/model/requests.ts'
 import { partitionOfKey } from '../../../../src/model/slots.ts'
+import { expectCoverage } from '../../../support/coverage.ts'
 import { pageResultOf } from '../../../support/pages.ts'
 import { cases, seeds } from '../../../tier.ts'
 import { ClusterSim, type ClusterSimOptions, changeKinds, faultKinds } from '../cluster-sim.ts'
@@ -24,7 +25,13 @@ import { SimClient } from '../sim-client.ts'
 import type { SimNode } from '../sim-node.ts'
 
 /** Runs several seeds. On average, at least `listsMin` lists per seed must complete. */
-function run(name: string, seedCount: number, listsMin: number, options: Partial<ClusterSimOptions>): void {
+function run(
+  t: TestContext,
+  name: string,
+  seedCount: number,
+  listsMin: number,
+  options: Partial<ClusterSimOptions>,
+): void {
   let [listed, scannedRows] = [0, 0]
   for (const seed of seeds(seedCount)) {
     const sim = new ClusterSim({
@@ -40,43 +47,46 @@ function run(name: string, seedCount: number, listsMin: number, options: Partial
     listed += sim.listers.ended
     sim.dispose()
   }
-  assert.ok(listed >= listsMin * cases(seedCount), `${listed} lists`)
-  // At the level `all`, the faults of a single seed can make all its scans fail.
-  if (options.scans !== undefined) assert.ok(scannedRows >= cases(seedCount), `${scannedRows} rows from one replica`)
+  const runs = cases(seedCount)
+  expectCoverage(
+    t,
+    { listed, scannedRows },
+    { listed: listsMin * runs, scannedRows: options.scans === undefined ? 0 : runs },
+  )
 }
 
-test('Lists: under all faults, acknowledged keys are listed once and deleted keys never (slow)', () => {
-  run('lists', 3, 4, { faults: faultKinds })
+test('Lists: under all faults, acknowledged keys are listed once and deleted keys never (slow)', (t) => {
+  run(t, 'lists', 3, 4, { faults: faultKinds })
 })
 
-test('Scans: under all faults and moves, acknowledged keys are read once and deleted keys never (slow)', () => {
-  run('scans', 3, 4, { scans: 'quorum', nodes: 4, faults: [...faultKinds, 'lag', 'moves'] })
+test('Scans: under all faults and moves, acknowledged keys are read once and deleted keys never (slow)', (t) => {
+  run(t, 'scans', 3, 4, { scans: 'quorum', nodes: 4, faults: [...faultKinds, 'lag', 'moves'] })
 })
 
-test('Scans: they miss no write with data in tables, lost disks, rare exchanges or weak writes (nightly)', () => {
+test('Scans: they miss no write with data in tables, lost disks, rare exchanges or weak writes (nightly)', (t) => {
   const scans = { scans: 'quorum', nodes: 3 } as const
-  run('scans over tables', 2, 3, {
+  run(t, 'scans over tables', 2, 3, {
     ...scans,
     faults: ['loss', 'kill', 'lostDisk'],
     hasManyKeys: true,
     operations: 1200,
   })
-  run('scans that lag', 6, 3, {
+  run(t, 'scans that lag', 6, 3, {
     ...scans,
     faults: ['loss', 'lag', 'shard', 'partition'],
     exchangePauseMs: 1e9,
     readsOneIn: 10,
   })
-  run('scans of all', 4, 2, { ...scans, scans: 'all', w: 'one', faults: ['loss', 'lag', 'kill'] })
+  run(t, 'scans of all', 4, 2, { ...scans, scans: 'all', w: 'one', faults: ['loss', 'lag', 'kill'] })
 })
 
-test('Lists: with data in tables, acknowledged keys are listed once and deleted keys never (nightly)', () => {
-  run('lists over tables', 2, 3, { faults: ['loss', 'kill', 'pause'], hasManyKeys: true, operations: 1200 })
+test('Lists: with data in tables, acknowledged keys are listed once and deleted keys never (nightly)', (t) => {
+  run(t, 'lists over tables', 2, 3, { faults: ['loss', 'kill', 'pause'], hasManyKeys: true, operations: 1200 })
 })
 
-test('Lists: cursors work at any node while members join and leave (slow)', () => {
+test('Lists: cursors work at any node while members join and leave (slow)', (t) => {
   const faults = [...changeKinds, ...changeKinds, 'kill', 'delay'] as const
-  run('lists and moves', 2, 5, { members: 3, changesMax: 3, faults, operations: 800 })
+  run(t, 'lists and moves', 2, 5, { members: 3, changesMax: 3, faults, operations: 800 })
 })
 
 /** About two dozen keys in each of twelve adjacent partitions. */

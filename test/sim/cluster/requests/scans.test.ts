@@ -13,6 +13,7 @@ import { PartitionDotSets } from '../../../../src/engine/storage/log/partition-d
 import { PartitionTrees } from '../../../../src/engine/storage/partitions/partition-trees.ts'
 import { partitionOfKey } from '../../../../src/model/slots.ts'
 import { toBytes } from '../../../support/bytes.ts'
+import { expectCoverage } from '../../../support/coverage.ts'
 import { scanRequestOf, textsOfRows } from '../../../support/rows.ts'
 import { seeds } from '../../../tier.ts'
 import type { ClusterSim } from '../cluster-sim.ts'
@@ -203,7 +204,7 @@ test('Scans: a strong record that has lost to a chosen one is not shown (slow)',
   assert.deepEqual(scan(sim, leader).values, ['chosen'])
 })
 
-test('Scans: transactions stay whole while pages come from any node, and nodes fail (slow)', () => {
+test('Scans: transactions stay whole while pages come from any node, and nodes fail (slow)', (t) => {
   for (const seed of seeds(6)) {
     const { sim, client } = simCluster(`whole ${seed}`, { nodes: 4, exchangePauseMs: 500 })
     const { random, nodes } = sim
@@ -234,7 +235,7 @@ test('Scans: transactions stay whole while pages come from any node, and nodes f
       assert.deepEqual(values.slice(0, values.length / 2), values.slice(values.length / 2), `seed ${seed}`)
       ;[cursor, values, ended] = [start, [], ended + 1]
     }
-    assert.ok(ended >= 5, `${ended} scans`)
+    expectCoverage(t, { ended }, { ended: 5 })
     sim.dispose()
   }
 })

@@ -1,6 +1,6 @@
 /** Strong buckets in the simulated cluster: seeds of the sweep, and single cases step by step. */
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
+import { type TestContext, test } from 'node:test'
 import { keyText } from '../../../../src/base/bytes.ts'
 import { dataBodyStart } from '../../../../src/cluster/replica/peer-network.ts'
 import { BucketLimits } from '../../../../src/config.ts'
@@ -11,6 +11,7 @@ import { dataCommands } from '../../../../src/model/redis/data-commands.ts'
 import type { ReadResponse, TransactionResponse, TransactOperation } from '../../../../src/model/requests.ts'
 import { partitionOfKey } from '../../../../src/model/slots.ts'
 import { type Counts, sumOfCounts } from '../../../support/counts.ts'
+import { expectCoverage } from '../../../support/coverage.ts'
 import { cases, seed as firstSeed, isFullSize } from '../../../tier.ts'
 import { ClusterSim } from '../cluster-sim.ts'
 import { Channel, tap, tapData } from '../message-tap.ts'
@@ -23,13 +24,13 @@ import { strongPrefix } from './strong-profile.ts'
 const sweepOperations = 200
 
 /** Returns how often the seeds used each rule for reads. */
-function sweep(first: number, count: number): Counts {
+function sweep(t: TestContext, first: number, count: number): Counts {
   const used: Counts[] = []
   for (let number = first; number < first + count; number++) {
     const sim = new ClusterSim(profileOf(strongPrefix + number, sweepOperations))
     const { violations, settledReads } = sim.run()
     assert.deepEqual(violations, [], `npm run sim -- --seed ${sim.options.seed} --ops ${sweepOperations}`)
-    assert.ok(sim.strong!.acked > 0, `${sim.options.seed} wrote something`)
+    expectCoverage(t, { acked: sim.strong!.acked }, ['acked'])
     used.push(settledReads)
     sim.dispose()
   }
@@ -40,12 +41,11 @@ function textOf({ values }: ReadResponse): string {
   return Buffer.from(values[0]!.value).toString()
 }
 
-test('Strong buckets: a few seeds of the sweep are linearizable', () => void sweep(firstSeed + cases(40), cases(3)))
+test('Strong buckets: a few seeds of the sweep are linearizable', (t) => void sweep(t, firstSeed + cases(40), cases(3)))
 
-test('Strong buckets: seeds of the sweep are linearizable (slow)', () => {
-  const used = sweep(firstSeed, cases(40))
-  if (!isFullSize) return
-  for (const rule of ['quorum', 'proof', 'leader']) assert.ok(used[rule]! > 0, `Some read was settled by: ${rule}`)
+test('Strong buckets: seeds of the sweep are linearizable (slow)', (t) => {
+  const used = sweep(t, firstSeed, cases(40))
+  if (isFullSize) expectCoverage(t, used, ['quorum', 'proof', 'leader'])
 })
 
 test('Strong buckets: seeds with Redis clients send every kind of command, and are linearizable (slow)', () => {

@@ -1,7 +1,8 @@
 /** Changes members under load and faults. Nodes must agree, data must move, all guarantees must hold. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { cases, seed as firstSeed, seeds } from '../../../tier.ts'
+import { expectCoverage } from '../../../support/coverage.ts'
+import { cases, seeds } from '../../../tier.ts'
 import { ClusterSim, type ClusterSimOptions, changeKinds, faultKinds, losingKinds } from '../cluster-sim.ts'
 import { profileOf } from '../profile.ts'
 
@@ -11,7 +12,7 @@ function start(seed: string, options: Partial<ClusterSimOptions>): ClusterSim {
   return new ClusterSim({ seed, nodes: 3, operations: 0, faults: [], ...options })
 }
 
-test('ClusterSim: membership changes under all faults lose no writes and undo no deletes (slow)', () => {
+test('ClusterSim: membership changes under all faults lose no writes and undo no deletes (slow)', (t) => {
   let epochs = 0
   for (const seed of seeds(1)) {
     const sim = new ClusterSim({
@@ -26,11 +27,11 @@ test('ClusterSim: membership changes under all faults lose no writes and undo no
     epochs += sim.topology.epoch
     sim.dispose()
   }
-  assert.ok(epochs > 10 * cases(1), `${epochs} epochs`)
+  expectCoverage(t, { epochs }, { epochs: 10 * cases(1) + 1 })
 })
 
 for (const consistency of ['available', 'strong'] as const) {
-  test(`ClusterSim: ${consistency} buckets keep their guarantees while the replication factor changes (nightly)`, () => {
+  test(`ClusterSim: ${consistency} buckets keep their guarantees while the replication factor changes (nightly)`, (t) => {
     let changed = 0
     for (const seed of seeds(2)) {
       const sim = start(`replicas ${seed}`, {
@@ -47,11 +48,11 @@ for (const consistency of ['available', 'strong'] as const) {
       if (sim.topology.partitions.some(({ since }) => since > 1)) changed++
       sim.dispose()
     }
-    assert.ok(changed > 0)
+    expectCoverage(t, { changed }, ['changed'])
   })
 }
 
-test('ClusterSim: sweep seeds with one membership change break no guarantee (nightly)', () => {
+test('ClusterSim: sweep seeds with one membership change break no guarantee (nightly)', (t) => {
   let changed = 0
   for (const seed of seeds(3)) {
     const profile = profileOf(String(seed), 400)
@@ -66,7 +67,7 @@ test('ClusterSim: sweep seeds with one membership change break no guarantee (nig
     if (sim.topology.partitions.some(({ since }) => since > 1)) changed++
     sim.dispose()
   }
-  assert.ok(changed > 0, `of the seeds from ${firstSeed} on`)
+  expectCoverage(t, { changed }, ['changed'])
 })
 
 test('ClusterSim: a cluster grows from 1 to 3 members and shrinks to 1 while nodes crash (nightly)', () => {
