@@ -89,6 +89,10 @@ export const topologyRegression = (name: string) => ({
   file: 'test/sim/cluster/regressions/regressions-topology.test.ts',
   name: `Regression: ${name}`,
 })
+export const gossipRegression = (name: string) => ({
+  file: 'test/sim/cluster/regressions/regressions-gossip.test.ts',
+  name: `Regression: ${name}`,
+})
 export const topologyCase = (name: string) => ({
   file: 'test/sim/cluster/topology/topology-cases.test.ts',
   name: `Topology cases: ${name}`,

@@ -10,7 +10,7 @@ import { isCopiedRow } from '../../src/node/data-directory/node-record.ts'
 import { FrameDecoder, frameHeaderBytes } from '../../src/node/transport/frame.ts'
 import { isCertificateFor } from '../../src/node/transport/peer-certificates.ts'
 import type { Bug } from './bug.ts'
-import { certificateTest, clientTest, topologyRegression } from './catchers.ts'
+import { certificateTest, clientTest, gossipRegression } from './catchers.ts'
 import { overriding, wrap, wrapFunction } from './inject.ts'
 
 export const bugs: readonly Bug[] = [
@@ -130,6 +130,6 @@ export const bugs: readonly Bug[] = [
         if (sealed.length >= frameHeaderBytes) putU32(sealed, 4, crc32(sealed.subarray(8)))
         return original(sealed, take)
       }),
-    test: topologyRegression('gossip with a flipped bit. Every single-bit error is detected'),
+    test: gossipRegression('gossip with a flipped bit. Every single-bit error is detected'),
   },
 ]

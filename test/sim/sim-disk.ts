@@ -22,38 +22,44 @@
  * with a failure or crash at each call.
  */
 import assert from 'node:assert/strict'
-import { SunwiseError } from '../../src/base/errors.ts'
+import type { SunwiseError } from '../../src/base/errors.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import type { Disk, DiskFile, Done, ReadDone } from '../../src/env.ts'
+import {
+  changingKinds,
+  coded,
+  type DiskCallKind,
+  type DiskFault,
+  diskCallKinds,
+  ioError,
+  type PlannedFault,
+  type ReadTime,
+  SimCrash,
+  type Verdict,
+  zeroCounts,
+} from './sim-disk-calls.ts'
+import { SimFile } from './sim-disk-file.ts'
+import {
+  addVersion,
+  allocatedBytesOf,
+  type Change,
+  cloneDirectory,
+  DirectoryNode,
+  dropLostPages,
+  eachFile,
+  FileNode,
+  makeChangeDurable,
+  makeFileDurable,
+  type Node,
+  sectorBytes,
+  setDurable,
+  settleTree,
+  withCapacity,
+} from './sim-disk-nodes.ts'
+import { directoryAt, fileAt, namesOf, nodeAt, parentAt } from './sim-disk-paths.ts'
 
-export const sectorBytes = 512
-
-/** Kinds of calls. `create` is both `create` and `createNow`. */
-export const diskCallKinds = [
-  'open',
-  'create',
-  'size',
-  'read',
-  'write',
-  'sync',
-  'rename',
-  'remove',
-  'syncDirectory',
-  'list',
-  'makeDirectory',
-] as const
-export type DiskCallKind = (typeof diskCallKinds)[number]
-
-/** Calls that change the disk or its durable state. Crashes at other calls reveal nothing new. */
-const changingKinds: readonly DiskCallKind[] = [
-  'create',
-  'write',
-  'sync',
-  'rename',
-  'remove',
-  'syncDirectory',
-  'makeDirectory',
-]
+export { type DiskCallKind, type DiskFault, diskCallKinds, type ReadTime, SimCrash } from './sim-disk-calls.ts'
+export { sectorBytes } from './sim-disk-nodes.ts'
 
 export type SimDiskOptions = {
   /** Source of all random choices. */
@@ -69,92 +75,6 @@ export type SimDiskOptions = {
   /** Default: reads take no time. */
   readonly readTime?: ReadTime
 }
-
-/** Lets reads take time. Both methods get the number of bytes that the file has for the read. */
-export type ReadTime = {
-  /** Called for each read that blocks its thread. */
-  block(bytes: number): void
-  /** Called for each asynchronous read, which ends when `finish` is called. */
-  delay(bytes: number, finish: () => void): void
-}
-
-export type DiskFault = {
-  readonly kind: DiskCallKind
-  /**
-   * EIO becomes DISK_FAILED. ENOSPC becomes DISK_FULL, or DISK_FAILED for syncs. Only `sync` and
-   * `syncDirectory` can lie.
-   */
-  readonly error: 'EIO' | 'ENOSPC' | 'lie'
-  /** Affects only calls on this path or below it. */
-  readonly path?: string
-  /** The first matching call that fails. Default: 1, the next one. */
-  readonly nth?: number
-  /** Number of calls that fail from that one on. Default: 1. Infinity: all. */
-  readonly times?: number
-  /** For writes: number of bytes written before the error. Default: random. */
-  readonly writtenBytes?: number
-}
-
-/** Thrown by the call with a planned crash, and by all later calls until `crash` or `kill`. */
-export class SimCrash extends Error {
-  override name = 'SimCrash'
-}
-
-type PlannedFault = { readonly fault: DiskFault; skip: number; left: number }
-/** The planned fault or crash of a call. */
-type Verdict = { readonly fault: DiskFault | undefined; readonly crashes: boolean }
-
-/**
- * The content of a sector after a write. If the write ended in this sector, its last bytes are at
- * `tornFrom` to `tornTo`.
- */
-type SectorVersion = {
-  readonly sequence: number
-  readonly bytes: Uint8Array
-  readonly tornFrom: number
-  readonly tornTo: number
-}
-
-/** Maximum number of versions per sector. Versions in the middle are dropped first. */
-const versionsKept = 4
-
-class FileNode {
-  readonly kind = 'file'
-  live = new Uint8Array(0)
-  liveBytes = 0
-  /** Offsets in sectors that cannot be read. */
-  readonly unreadable: number[] = []
-  durable = new Uint8Array(0)
-  durableBytes = 0
-  /** Versions since the last sync, by sector. */
-  readonly pending = new Map<number, SectorVersion[]>()
-  readonly pendingSizes: { readonly sequence: number; readonly bytes: number }[] = []
-  /** Sectors lost by a failed sync: clean in the page cache, but not durable. */
-  readonly lost = new Map<number, Uint8Array>()
-  lostBytes = 0
-}
-
-type Change = {
-  readonly sequence: number
-  readonly name: string
-  /** The file or directory that the name refers to after the change, or undefined. */
-  readonly node: Node | undefined
-  /** For the removal half of a rename: the creation of the new name, which must be durable first. */
-  readonly needs: { readonly directory: DirectoryNode; readonly change: Change } | undefined
-}
-
-class DirectoryNode {
-  readonly kind = 'directory'
-  live = new Map<string, Node>()
-  durable = new Map<string, Node>()
-  /** The number of the last durable change of each name. */
-  readonly durableSequence = new Map<string, number>()
-  pending: Change[] = []
-  /** Changes whose sync failed. No later sync makes them durable. */
-  lost: Change[] = []
-}
-
-type Node = FileNode | DirectoryNode
 
 type Operation = {
   /** Operations of the same stream keep their order. */
@@ -201,14 +121,14 @@ export class SimDisk implements Disk {
   openNow(path: string): DiskFile {
     const { fault, crashes } = this.#begin('open', path)
     this.#finish('open', path, fault, crashes)
-    return new SimFile(this, path, this.#file('open', path), this.#process)
+    return new SimFile(this, path, fileAt(this.#root, 'open', path), this.#process)
   }
 
   createNow(path: string): DiskFile {
     const { fault, crashes } = this.#begin('create', path)
     if ((fault === undefined && !crashes) || this.#random.chance(1, 2)) this.#makeFile(path)
     this.#finish('create', path, fault, crashes)
-    return new SimFile(this, path, this.#file('create', path), this.#process)
+    return new SimFile(this, path, fileAt(this.#root, 'create', path), this.#process)
   }
 
   create(
@@ -227,7 +147,7 @@ export class SimDisk implements Disk {
         const wanted = isComplete ? bytes : this.#random.below(bytes + 1)
         this.#extend(node, wanted, path)
         if (!isComplete) return
-        this.#makeDurable(node, this.#sequence)
+        makeFileDurable(node, this.#sequence)
         this.#makeEntryDurable(path)
         file = new SimFile(this, path, node, this.#process)
       } catch (cause) {
@@ -243,8 +163,8 @@ export class SimDisk implements Disk {
 
   rename(from: string, to: string, done: Done): void {
     this.#change('rename', from, done, () => {
-      const source = this.#parent('rename', from)
-      const target = this.#parent('rename', to)
+      const source = parentAt(this.#root, 'rename', from)
+      const target = parentAt(this.#root, 'rename', to)
       const node = source.directory.live.get(source.name)
       if (node === undefined) throw ioError('rename', from, 'ENOENT')
       const replaced = target.directory.live.get(target.name)
@@ -260,7 +180,7 @@ export class SimDisk implements Disk {
 
   remove(path: string, done: Done): void {
     this.#change('remove', path, done, () => {
-      const { directory, name } = this.#parent('remove', path, true)
+      const { directory, name } = parentAt(this.#root, 'remove', path, true)
       const node = directory?.live.get(name)
       if (directory === undefined || node === undefined) return
       if (node.kind === 'directory' && node.live.size > 0) throw ioError('remove', path, 'ENOTEMPTY')
@@ -276,7 +196,7 @@ export class SimDisk implements Disk {
     const effect = (share: number): void => {
       if (share < 1) return
       try {
-        const directory = this.#directory('sync directory', path)
+        const directory = directoryAt(this.#root, 'sync directory', path)
         if (fault?.error === 'lie') return
         const covered = directory.pending.filter(({ sequence }) => sequence <= upTo)
         directory.pending = directory.pending.filter(({ sequence }) => sequence > upTo)
@@ -320,7 +240,7 @@ export class SimDisk implements Disk {
   listNow(path: string): string[] {
     const { fault, crashes } = this.#begin('list', path)
     this.#finish('list', path, fault, crashes)
-    const node = this.#lookup('list', path)
+    const node = nodeAt(this.#root, 'list', path)
     if (node === undefined) return []
     if (node.kind === 'file') throw ioError('list', path, 'ENOTDIR')
     return [...node.live.keys()].sort()
@@ -398,33 +318,7 @@ export class SimDisk implements Disk {
    */
   crash(random: SeededRandom): void {
     this.kill(random)
-    const seen = new Set<Node>()
-    const settle = (directory: DirectoryNode): void => {
-      for (const change of inOrder([...directory.lost, ...directory.pending])) {
-        // A removal that belongs to a rename depends on the fate of the new name. `survives`
-        // remembers it.
-        if (survives(change, random)) makeChangeDurable(directory, change)
-      }
-      directory.pending = []
-      directory.lost = []
-      directory.live = new Map(directory.durable)
-      for (const node of sortedNodes(directory)) {
-        if (seen.has(node)) continue
-        seen.add(node)
-        if (node.kind === 'directory') settle(node)
-        else settleFile(node, random)
-      }
-    }
-    const draws = new Map<Change, boolean>()
-    const survives = (change: Change, drawn: SeededRandom): boolean => {
-      let fate = draws.get(change)
-      if (fate === undefined) {
-        fate = drawn.chance(1, 2) && (change.needs === undefined || survives(change.needs.change, drawn))
-        draws.set(change, fate)
-      }
-      return fate
-    }
-    settle(this.#root)
+    settleTree(this.#root, random)
     this.#countUsed()
   }
 
@@ -443,12 +337,12 @@ export class SimDisk implements Disk {
 
   /** Returns the size of a file. Does not count as a call. */
   sizeOf(path: string): number {
-    return this.#file('size', path).liveBytes
+    return fileAt(this.#root, 'size', path).liveBytes
   }
 
   /** Flips one bit of a stored byte, like silent corruption. */
   flipBit(path: string, offset: number, bit: number): void {
-    const node = this.#file('flip', path)
+    const node = fileAt(this.#root, 'flip', path)
     assert.ok(offset < node.liveBytes && bit >= 0 && bit < 8)
     const mask = 1 << bit
     node.live[offset]! ^= mask
@@ -461,12 +355,12 @@ export class SimDisk implements Disk {
 
   /** Makes every read that includes the sector at `offset` fail with EIO, until the file is removed. */
   breakSector(path: string, offset: number): void {
-    this.#file('break', path).unreadable.push(offset - (offset % sectorBytes))
+    fileAt(this.#root, 'break', path).unreadable.push(offset - (offset % sectorBytes))
   }
 
   /** Truncates a file without a call. The remaining content becomes durable. */
   truncate(path: string, bytes: number): void {
-    const node = this.#file('truncate', path)
+    const node = fileAt(this.#root, 'truncate', path)
     assert.ok(bytes <= node.liveBytes)
     this.#usedBytes -= allocatedBytesOf(node.liveBytes) - allocatedBytesOf(bytes)
     node.live = withCapacity(node.live.slice(0, bytes), bytes)
@@ -481,20 +375,7 @@ export class SimDisk implements Disk {
 
   /** Drops clean pages from the page cache. Data of failed syncs is then gone for readers, too. */
   dropCaches(): void {
-    this.#eachFile((node) => {
-      for (const sector of [...node.lost.keys()]) {
-        if (node.pending.has(sector)) continue
-        const start = sector * sectorBytes
-        copySector(
-          node.durable,
-          start,
-          node.live,
-          start,
-          Math.max(0, Math.min(node.durableBytes, start + sectorBytes) - start),
-        )
-        node.lost.delete(sector)
-      }
-    })
+    eachFile(this.#root, dropLostPages)
   }
 
   /** Replaces the disk with an empty one. */
@@ -553,19 +434,19 @@ export class SimDisk implements Disk {
 
   /** Returns the content of a file as readers see it. */
   contentsOf(path: string): Uint8Array {
-    const node = this.#file('inspect', path)
+    const node = fileAt(this.#root, 'inspect', path)
     return node.live.slice(0, node.liveBytes)
   }
 
   /** Returns the durable content of an existing file, whether or not its entry is durable. */
   durableBytesOf(path: string): Uint8Array {
-    const node = this.#file('inspect', path)
+    const node = fileAt(this.#root, 'inspect', path)
     return node.durable.slice(0, node.durableBytes)
   }
 
   /** Whether the content of this file is certain to survive a power cut. */
   isSynced(path: string): boolean {
-    const node = this.#file('inspect', path)
+    const node = fileAt(this.#root, 'inspect', path)
     return node.pending.size === 0 && node.lost.size === 0 && node.durableBytes === node.liveBytes
   }
 
@@ -671,7 +552,7 @@ export class SimDisk implements Disk {
 
   /** Makes all writes up to the change `upTo` durable. */
   makeDurable(node: FileNode, upTo: number): void {
-    this.#makeDurable(node, upTo)
+    makeFileDurable(node, upTo)
   }
 
   // Internals.
@@ -737,43 +618,8 @@ export class SimDisk implements Disk {
     })
   }
 
-  #lookup(action: string, path: string): Node | undefined {
-    let node: Node | undefined = this.#root
-    for (const name of namesOf(path)) {
-      if (node?.kind === 'file') throw ioError(action, path, 'ENOTDIR')
-      node = node?.live.get(name)
-    }
-    return node
-  }
-
-  #file(action: string, path: string): FileNode {
-    const node = this.#lookup(action, path)
-    if (node === undefined) throw ioError(action, path, 'ENOENT')
-    if (node.kind === 'directory') throw ioError(action, path, 'EISDIR')
-    return node
-  }
-
-  #directory(action: string, path: string): DirectoryNode {
-    const node = this.#lookup(action, path)
-    if (node === undefined) throw ioError(action, path, 'ENOENT')
-    if (node.kind === 'file') throw ioError(action, path, 'ENOTDIR')
-    return node
-  }
-
-  #parent(action: string, path: string): { directory: DirectoryNode; name: string }
-  #parent(action: string, path: string, mayMiss: true): { directory: DirectoryNode | undefined; name: string }
-  #parent(action: string, path: string, mayMiss = false): { directory: DirectoryNode | undefined; name: string } {
-    const names = namesOf(path)
-    const name = names.pop()
-    assert.ok(name !== undefined, 'The root has no directory entry')
-    const directory = this.#lookup(action, names.join('/'))
-    if (directory === undefined && mayMiss) return { directory, name }
-    if (directory?.kind !== 'directory') throw ioError(action, path, directory === undefined ? 'ENOENT' : 'ENOTDIR')
-    return { directory, name }
-  }
-
   #makeFile(path: string): FileNode {
-    const { directory, name } = this.#parent('create', path)
+    const { directory, name } = parentAt(this.#root, 'create', path)
     const present = directory.live.get(name)
     if (present?.kind === 'directory') throw ioError('create', path, 'EISDIR')
     if (present !== undefined) return present
@@ -783,7 +629,7 @@ export class SimDisk implements Disk {
   }
 
   #makeEntryDurable(path: string): void {
-    const { directory, name } = this.#parent('create', path)
+    const { directory, name } = parentAt(this.#root, 'create', path)
     const last = directory.pending.findLast((change) => change.name === name)
     const lost = directory.lost.findLast((change) => change.name === name)
     const change = last ?? lost
@@ -816,42 +662,13 @@ export class SimDisk implements Disk {
     node.pendingSizes.push({ sequence, bytes })
   }
 
-  #makeDurable(node: FileNode, upTo: number): void {
-    const size = node.pendingSizes.findLast(({ sequence }) => sequence <= upTo)
-    if (size !== undefined) node.durableBytes = Math.max(node.durableBytes, size.bytes)
-    dropUpTo(node.pendingSizes, upTo)
-    node.durable = withCapacity(node.durable, node.durableBytes)
-    for (const [sector, versions] of node.pending) {
-      const version = versions.findLast(({ sequence }) => sequence <= upTo)
-      if (version === undefined) continue
-      // After a failed sync, the durable size may end before this sector. Extend it, since no
-      // sector may lie behind the end.
-      node.durableBytes = Math.max(node.durableBytes, Math.min(node.liveBytes, (sector + 1) * sectorBytes))
-      node.durable = withCapacity(node.durable, node.durableBytes)
-      node.durable.set(version.bytes, sector * sectorBytes)
-      node.lost.delete(sector)
-      dropUpTo(versions, upTo)
-      if (versions.length === 0) node.pending.delete(sector)
-    }
-  }
-
   #forgetContent(node: Node | undefined): void {
     if (node?.kind === 'file') this.#usedBytes -= allocatedBytesOf(node.liveBytes)
   }
 
-  #eachFile(visit: (node: FileNode) => void): void {
-    const walk = (directory: DirectoryNode): void => {
-      for (const node of sortedNodes(directory)) {
-        if (node.kind === 'file') visit(node)
-        else walk(node)
-      }
-    }
-    walk(this.#root)
-  }
-
   #countUsed(): void {
     this.#usedBytes = 0
-    this.#eachFile((node) => {
+    eachFile(this.#root, (node) => {
       this.#usedBytes += allocatedBytesOf(node.liveBytes)
     })
   }
@@ -864,326 +681,4 @@ export class SimDisk implements Disk {
     this.#handles.clear()
     this.#countUsed()
   }
-}
-
-class SimFile implements DiskFile {
-  readonly path: string
-  readonly handle: number
-  readonly #disk: SimDisk
-  readonly #node: FileNode
-  readonly #process: number
-  #failure: SunwiseError | undefined
-  #isClosed = false
-
-  constructor(disk: SimDisk, path: string, node: FileNode, process: number) {
-    this.#disk = disk
-    this.path = path
-    this.#node = node
-    this.#process = process
-    this.handle = disk.takeHandle(this)
-  }
-
-  syncNow(): void {
-    this.#disk.now((done) => this.sync(done))
-  }
-
-  sizeNow(): number {
-    const { fault, crashes } = this.#begin('size')
-    this.#disk.finish('inspect', this.path, fault, crashes)
-    return this.#node.liveBytes
-  }
-
-  readNow(buffer: Uint8Array, start: number, end: number, at: number): number {
-    checkRange(buffer, start, end, at)
-    const { fault, crashes } = this.#beginRead(at, at + end - start)
-    this.#disk.finish('read', this.path, fault, crashes)
-    this.#disk.readTime?.block(this.#bytesAt(at, end - start))
-    return this.#copy(buffer, start, end, at)
-  }
-
-  read(buffer: Uint8Array, start: number, end: number, at: number, done: ReadDone): void {
-    checkRange(buffer, start, end, at)
-    const { fault, crashes } = this.#beginRead(at, at + end - start)
-    if (crashes) this.#disk.dieAfter(() => {})
-    let count = 0
-    const effect = (): void => {
-      if (fault === undefined) count = this.#copy(buffer, start, end, at)
-    }
-    const finish = (): void => done(fault === undefined ? undefined : ioError('read', this.path, fault.error), count)
-    const submit = (): void => this.#disk.submit(this.#node, effect, finish)
-    if (this.#disk.readTime === undefined) submit()
-    else this.#disk.readTime.delay(this.#bytesAt(at, end - start), submit)
-  }
-
-  writeNow(buffer: Uint8Array, start: number, end: number, at: number): void {
-    checkRange(buffer, start, end, at)
-    const { fault, crashes } = this.#begin('write')
-    if (crashes)
-      this.#disk.dieAfter(() => this.#writePart(buffer.slice(start, end), at, this.#disk.drawBelow(end - start + 1)))
-    const error = this.#write(buffer.slice(start, end), at, fault)
-    if (error !== undefined) throw error
-  }
-
-  sync(done: Done): void {
-    const { fault, crashes } = this.#begin('sync')
-    if (crashes) this.#disk.dieAfter(() => {})
-    if (this.#failure !== undefined) return done(this.#failure)
-    const upTo = this.#disk.sequence
-    this.#disk.submit(
-      this.#node,
-      (share) => {
-        if (share < 1 || fault?.error === 'lie') return
-        if (fault === undefined) return this.#disk.makeDurable(this.#node, upTo)
-        this.#failure ??= ioError('sync', this.path, 'EIO')
-        losePages(this.#node, upTo)
-      },
-      () => done(this.#failure),
-    )
-  }
-
-  close(): void {
-    this.#isClosed = true
-    this.#disk.giveHandle(this.handle, this)
-  }
-
-  #begin(kind: DiskCallKind): Verdict {
-    assert.ok(!this.#isClosed, `"${this.path}" is closed and must not be used`)
-    return this.#disk.begin(kind, this.path, this.#process)
-  }
-
-  #beginRead(from: number, to: number): Verdict {
-    const verdict = this.#begin('read')
-    const isBroken = this.#node.unreadable.some((sector) => sector < to && from < sector + sectorBytes)
-    return isBroken ? { ...verdict, fault: { kind: 'read', error: 'EIO' } } : verdict
-  }
-
-  #bytesAt(at: number, wanted: number): number {
-    return Math.max(0, Math.min(wanted, this.#node.liveBytes - at))
-  }
-
-  #copy(buffer: Uint8Array, start: number, end: number, at: number): number {
-    const count = this.#bytesAt(at, end - start)
-    buffer.set(this.#node.live.subarray(at, at + count), start)
-    return count
-  }
-
-  #write(bytes: Uint8Array, at: number, fault: DiskFault | undefined): SunwiseError | undefined {
-    if (this.#failure !== undefined) return this.#failure
-    if (fault !== undefined) {
-      this.#writePart(bytes, at, fault.writtenBytes ?? this.#disk.drawBelow(bytes.length + 1))
-      const error = ioError('write', this.path, fault.error)
-      if (error.code !== 'DISK_FULL') this.#failure = error
-      return error
-    }
-    try {
-      this.#disk.writeInto(this.#node, bytes, at, this.path)
-      return undefined
-    } catch (error) {
-      return coded(error)
-    }
-  }
-
-  #writePart(bytes: Uint8Array, at: number, count: number): void {
-    try {
-      this.#disk.writeInto(this.#node, bytes.subarray(0, count), at, this.path)
-    } catch (error) {
-      // A full disk accepts only a part.
-      coded(error)
-    }
-  }
-}
-
-function zeroCounts(): Record<DiskCallKind, number> {
-  return Object.fromEntries(diskCallKinds.map((kind) => [kind, 0])) as Record<DiskCallKind, number>
-}
-
-function namesOf(path: string): string[] {
-  if (path === '') return []
-  const names = path.split('/')
-  for (const name of names)
-    assert.ok(name !== '' && name !== '.' && name !== '..', `"${path}" is not a path below the root`)
-  return names
-}
-
-function checkRange(buffer: Uint8Array, start: number, end: number, at: number): void {
-  assert.ok(start >= 0 && start <= end && end <= buffer.length && at >= 0, 'A range must lie within its buffer')
-}
-
-function ioError(action: string, path: string, code: string): SunwiseError {
-  const message = `Cannot ${action} "${path}": ${code}`
-  const cause = Object.assign(new Error(message), { code })
-  return code === 'ENOSPC'
-    ? new SunwiseError('DISK_FULL', message, { outcome: 'none', cause })
-    : new SunwiseError('DISK_FAILED', message, { cause })
-}
-
-/** Returns coded errors, and rethrows all others, which are bugs. */
-function coded(error: unknown): SunwiseError {
-  if (error instanceof SunwiseError) return error
-  throw error
-}
-
-function allocatedBytesOf(bytes: number): number {
-  return Math.ceil(bytes / sectorBytes) * sectorBytes
-}
-
-/** Copies the bytes into an array with space for `wanted` bytes, rounded up to whole sectors. */
-function withCapacity(bytes: Uint8Array<ArrayBuffer>, wanted: number): Uint8Array<ArrayBuffer> {
-  const capacity = allocatedBytesOf(wanted)
-  if (bytes.length >= capacity) return bytes
-  const larger = new Uint8Array(Math.max(capacity, bytes.length * 2))
-  larger.set(bytes)
-  return larger
-}
-
-function copySector(from: Uint8Array, fromAt: number, to: Uint8Array, toAt: number, count: number): void {
-  to.fill(0, toAt, toAt + sectorBytes)
-  to.set(from.subarray(fromAt, fromAt + count), toAt)
-}
-
-function addVersion(node: FileNode, sector: number, version: SectorVersion): void {
-  const versions = node.pending.get(sector)
-  if (versions === undefined) {
-    node.pending.set(sector, [version])
-    return
-  }
-  if (versions.length === versionsKept) versions.splice(1, 1)
-  versions.push(version)
-}
-
-function dropUpTo(items: { readonly sequence: number }[], upTo: number): void {
-  let count = 0
-  while (count < items.length && items[count]!.sequence <= upTo) count++
-  items.splice(0, count)
-}
-
-/** Simulates a failed sync: the pages that it covered are considered clean, but are not durable. */
-function losePages(node: FileNode, upTo: number): void {
-  for (const [sector, versions] of node.pending) {
-    const version = versions.findLast(({ sequence }) => sequence <= upTo)
-    if (version === undefined) continue
-    node.lost.set(sector, version.bytes)
-    dropUpTo(versions, upTo)
-    if (versions.length === 0) node.pending.delete(sector)
-  }
-  const size = node.pendingSizes.findLast(({ sequence }) => sequence <= upTo)
-  if (size !== undefined) node.lostBytes = Math.max(node.lostBytes, size.bytes)
-  dropUpTo(node.pendingSizes, upTo)
-}
-
-/** Decides what a power cut leaves of a file. */
-function settleFile(node: FileNode, random: SeededRandom): void {
-  const sizes = [node.durableBytes, ...node.pendingSizes.map(({ bytes }) => bytes)]
-  if (node.lostBytes > node.durableBytes) sizes.push(node.lostBytes)
-  const size = random.pick(sizes)
-  const content = new Uint8Array(allocatedBytesOf(size))
-  content.set(node.durable.subarray(0, Math.min(node.durableBytes, content.length)))
-  const touched = new Set([...node.lost.keys(), ...node.pending.keys()])
-  for (const sector of [...touched].sort((a, b) => a - b)) {
-    const start = sector * sectorBytes
-    const chosen = drawSector(node, sector, content.slice(start, start + sectorBytes), random)
-    if (start < size) content.set(chosen, start)
-  }
-  content.fill(0, size)
-  node.live = content
-  node.liveBytes = size
-  node.durable = content.slice()
-  node.durableBytes = size
-  node.pending.clear()
-  node.pendingSizes.length = 0
-  node.lost.clear()
-  node.lostBytes = 0
-}
-
-function drawSector(node: FileNode, sector: number, durable: Uint8Array, random: SeededRandom): Uint8Array {
-  const base = new Uint8Array(sectorBytes)
-  base.set(durable)
-  const lost = node.lost.get(sector)
-  const contents = lost === undefined ? [base] : [base, lost]
-  const versions = node.pending.get(sector) ?? []
-  const first = contents.length
-  for (const version of versions) contents.push(version.bytes)
-  const chosen = random.below(contents.length)
-  const version = versions[chosen - first]
-  if (version === undefined || version.tornTo === 0 || random.chance(1, 2)) return contents[chosen]!
-  // The sector is torn inside the bytes of this write: new content before the cut, old content
-  // behind it.
-  const cut = random.between(version.tornFrom, version.tornTo)
-  const torn = contents[chosen - 1]!.slice()
-  torn.set(version.bytes.subarray(0, cut))
-  return torn
-}
-
-function inOrder(changes: readonly Change[]): Change[] {
-  return [...changes].sort((a, b) => a.sequence - b.sequence)
-}
-
-function makeChangeDurable(directory: DirectoryNode, change: Change): void {
-  if (change.needs !== undefined) makeChangeDurable(change.needs.directory, change.needs.change)
-  setDurable(directory, change.name, change.node, change.sequence)
-}
-
-/** Makes a name durable, unless a later change of it is durable already. */
-function setDurable(directory: DirectoryNode, name: string, node: Node | undefined, sequence: number): void {
-  if ((directory.durableSequence.get(name) ?? 0) >= sequence) return
-  directory.durableSequence.set(name, sequence)
-  if (node === undefined) directory.durable.delete(name)
-  else directory.durable.set(name, node)
-}
-
-/** Returns children sorted by name, so that random choices do not depend on insertion order. */
-function sortedNodes(directory: DirectoryNode): Node[] {
-  return [...directory.live].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, node]) => node)
-}
-
-/** Copies a directory tree. A file with two names is copied once. */
-function cloneDirectory(directory: DirectoryNode, copies: Map<object, object>): DirectoryNode {
-  const known = copies.get(directory)
-  if (known !== undefined) return known as DirectoryNode
-  const copy = new DirectoryNode()
-  copies.set(directory, copy)
-  const cloneNode = (node: Node): Node =>
-    node.kind === 'file' ? cloneFile(node, copies) : cloneDirectory(node, copies)
-  for (const [name, node] of directory.live) copy.live.set(name, cloneNode(node))
-  for (const [name, node] of directory.durable) copy.durable.set(name, cloneNode(node))
-  for (const [name, sequence] of directory.durableSequence) copy.durableSequence.set(name, sequence)
-  const cloneChange = (change: Change): Change => {
-    const present = copies.get(change)
-    if (present !== undefined) return present as Change
-    const { needs } = change
-    const cloned: Change = {
-      ...change,
-      node: change.node === undefined ? undefined : cloneNode(change.node),
-      needs:
-        needs === undefined
-          ? undefined
-          : { directory: cloneDirectory(needs.directory, copies), change: cloneChange(needs.change) },
-    }
-    copies.set(change, cloned)
-    return cloned
-  }
-  copy.pending = directory.pending.map(cloneChange)
-  copy.lost = directory.lost.map(cloneChange)
-  return copy
-}
-
-function cloneFile(file: FileNode, copies: Map<object, object>): FileNode {
-  const known = copies.get(file)
-  if (known !== undefined) return known as FileNode
-  const copy = new FileNode()
-  copies.set(file, copy)
-  copy.live = file.live.slice()
-  copy.liveBytes = file.liveBytes
-  copy.durable = file.durable.slice()
-  copy.durableBytes = file.durableBytes
-  for (const [sector, versions] of file.pending) {
-    copy.pending.set(
-      sector,
-      versions.map((version) => ({ ...version, bytes: version.bytes.slice() })),
-    )
-  }
-  copy.pendingSizes.push(...file.pendingSizes)
-  for (const [sector, bytes] of file.lost) copy.lost.set(sector, bytes.slice())
-  copy.lostBytes = file.lostBytes
-  return copy
 }
