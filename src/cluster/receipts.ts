@@ -10,7 +10,7 @@
  */
 import { AsciiStringCache } from '../base/ascii-string-cache.ts'
 import { ByteReader, ByteWriter, pad4 } from '../base/bytes.ts'
-import { Span } from '../engine/storage/span.ts'
+import { ByteRange } from '../engine/storage/byte-range.ts'
 import type { Receipt, ReceiptNode } from '../model/requests.ts'
 import { hasPosition } from './masks.ts'
 
@@ -30,7 +30,7 @@ export function encodeReceipt(
   repaired: number,
   isDegraded: boolean,
   nodes: readonly ReceiptNode[],
-): Span {
+): ByteRange {
   const writer = new ByteWriter()
   writer.u32(0)
   writer.u32(epoch)
@@ -44,9 +44,9 @@ export function encodeReceipt(
   const i32 = new Int32Array(u8.buffer)
   // The 32-bit FNV-1a hash.
   i32[0] = u8.reduce((hash, byte) => Math.imul(hash ^ byte, 0x0100_0193), 0x811c_9dc5)
-  const span = new Span()
-  span.set(u8, i32, 0, u8.length)
-  return span
+  const range = new ByteRange()
+  range.set(u8, i32, 0, u8.length)
+  return range
 }
 
 /**
@@ -98,7 +98,7 @@ export class ReceiptCache {
    * Returns the decoded receipt. The bytes may be malformed, and the hash only selects the slot: a
    * cached receipt is used only if all its bytes are equal.
    */
-  of({ u8, i32, start, length }: Span): Confirmation {
+  of({ u8, i32, start, length }: ByteRange): Confirmation {
     const word = start >>> 2
     const slot = (i32[word]! >>> 16) & (cachedMax - 1)
     const known = this.#cached[slot]

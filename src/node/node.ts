@@ -157,9 +157,12 @@ export class Node {
   /** Shared memory of a cluster member, the same for all workers. */
   readonly #memberMemory: Omit<MemberInit, 'nodeId'> | undefined
   #isFatal = false
-  /** Whether acknowledged writes may have been lost since the last run. This run then has a new actor. */
+  /**
+   * Whether acknowledged writes may have been lost since the last process run. This process run
+   * then has a new actor.
+   */
   readonly mayLackWrites: boolean
-  /** Whether this run has created the directory. */
+  /** Whether this process run has created the directory. */
   readonly isNew: boolean
   #supervisor: NodeJS.Timeout | undefined
 
@@ -406,7 +409,7 @@ export class Node {
     return this.#logRow.positionOffset ?? 0
   }
 
-  /** The actor under which new writes get their dots. It can change during a run. */
+  /** The actor under which new writes get their dots. It can change during a process run. */
   get actor(): ActorId {
     return this.#actor.row
   }
@@ -568,8 +571,8 @@ export class Node {
   }
 
   #tablesOf(shard: number): ShardInit['tables'] {
-    const { rows, stats, ...others } = loadTables(this.catalog, shard, partitionsOf(shard, this.shards))
-    return { rows: rows.rows, stats: [...stats.values()], ...others }
+    const { manifest, stats, ...others } = loadTables(this.catalog, shard, partitionsOf(shard, this.shards))
+    return { rows: manifest.entries, stats: [...stats.values()], ...others }
   }
 
   #receive(message: FromThread): void {

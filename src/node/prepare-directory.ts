@@ -34,12 +34,12 @@ export type PreparedDirectory = {
   readonly record: NodeRecord
   readonly identity: Identity
   readonly actor: ActorRow
-  /** The actor of the last run, if there was one. */
+  /** The actor of the last process run, if there was one. */
   readonly previousActor: ActorRow | undefined
   readonly logRow: LogRow
-  /** Whether this run has created the directory. */
+  /** Whether this process run has created the directory. */
   readonly isNew: boolean
-  /** Whether the last run ended without a clean stop. */
+  /** Whether the last process run ended without a clean stop. */
   readonly wasInterrupted: boolean
 }
 

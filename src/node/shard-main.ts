@@ -137,7 +137,7 @@ const shard = new Shard(
         own.compactionThreads - controls.reduce((sum, each) => sum + each[ControlWord.runningCompactions]!, 0),
       random: new HostRandom(),
       codec: zstd,
-      rows: TableManifest.from(partitionsOf(own.shard, init.shards), own.tables.rows),
+      manifest: TableManifest.from(partitionsOf(own.shard, init.shards), own.tables.rows),
       stats: new Map(own.tables.stats.map((stats) => [stats.tableId, stats])),
       flushedThrough: own.tables.flushedThrough,
       damaged: own.tables.damaged,

@@ -1,5 +1,6 @@
 /** This thread's copy of the bucket table. The node thread, which owns the catalog, makes the changes. */
 import { SunwiseError } from '../base/errors.ts'
+import type { Clock } from '../env.ts'
 import type { RequestedBucketProperties } from '../model/bucket-shape.ts'
 import type { BucketAdmin, Callback, Requester, ResolvedBucket } from '../model/requests.ts'
 import type { AdminCalls } from './admin-calls.ts'
@@ -7,8 +8,8 @@ import type { AdminCalls } from './admin-calls.ts'
 export class BucketTable implements BucketAdmin {
   /** Incremented at each change. Code that caches a bucket must then look it up again. */
   version = 0
-  /** Returns false if the node may have missed changes in its cluster. A cluster member replaces this function. */
-  isCurrent: () => boolean = () => true
+  /** Returns false if the node may have missed changes in its cluster. */
+  #isCurrent: () => boolean = () => true
   #byName: Map<string, ResolvedBucket>
   readonly #calls: AdminCalls
 
@@ -17,12 +18,20 @@ export class BucketTable implements BucketAdmin {
     this.#calls = calls
   }
 
+  /**
+   * Call this if the node is a cluster member. After the monotonic time `currentUntilMs`, it may
+   * have missed new buckets, so `missing` no longer claims that a bucket does not exist.
+   */
+  attachMember(status: { readonly currentUntilMs: number }, clock: Clock): void {
+    this.#isCurrent = () => clock.monotonicMs() < status.currentUntilMs
+  }
+
   find(name: string): ResolvedBucket | undefined {
     return this.#byName.get(name)
   }
 
   missing(name: string): SunwiseError {
-    if (this.isCurrent()) return new SunwiseError('BUCKET_NOT_FOUND', `There is no bucket "${name}"; create it first`)
+    if (this.#isCurrent()) return new SunwiseError('BUCKET_NOT_FOUND', `There is no bucket "${name}"; create it first`)
     const message = `This node knows no bucket "${name}", but may have missed changes in its cluster; try again, or use another node`
     return new SunwiseError('NOT_READY', message)
   }

@@ -80,7 +80,7 @@ export type ShardInit = {
   /** End of the log after a clean stop. Undefined if the last stop was not clean. */
   readonly syncedEnd: LogPosition | undefined
   /** Catalog data about this shard's tables. */
-  readonly tables: Omit<CatalogTables, 'rows' | 'stats'> & Pick<PinnedShard, 'rows' | 'stats'>
+  readonly tables: Omit<CatalogTables, 'manifest' | 'stats'> & Pick<PinnedShard, 'rows' | 'stats'>
   /** Partitions of this shard that may lack writes known to other nodes. */
   readonly resyncList: readonly number[]
   /** Undefined if the worker does not listen. */

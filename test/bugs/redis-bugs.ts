@@ -2,7 +2,7 @@
 import { Keyspace } from '../../src/model/redis/keyspace.ts'
 import { Connection } from '../../src/server/connection.ts'
 import { PauseDetector } from '../../src/server/pause-detector.ts'
-import { checksOf } from '../../src/server/redis/data-run.ts'
+import { checksOf } from '../../src/server/redis/command-group.ts'
 import type { Bug } from './bug.ts'
 import { wrap, wrapFunction } from './inject.ts'
 

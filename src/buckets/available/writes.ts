@@ -43,9 +43,9 @@ import type { OperationPool } from '../../engine/frames/operation.ts'
 import { type Handler, RequestFlag, type RequestFrame, type Service } from '../../engine/frames/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.ts'
 import { summarizeRecord, summarizeSet } from '../../engine/frames/write-summary.ts'
+import { ByteRange } from '../../engine/storage/byte-range.ts'
 import { encodeSet } from '../../engine/storage/portable-record.ts'
 import { RecordCursor } from '../../engine/storage/record-cursor.ts'
-import { Span } from '../../engine/storage/span.ts'
 import { hasApplied, type Mutation, MutationKinds, seenIn } from '../../model/versions/mutation.ts'
 import { decodeMutation, encodeMutation, isFirstPassWith, mutationCodeAt } from '../../model/versions/mutation-codec.ts'
 import { compareStamps, type Stamp } from '../../model/versions/stamp.ts'
@@ -157,7 +157,7 @@ class Write implements WriteOwner {
 
   onDotAssigned(result: ResponseFrame, replica: string): void {
     const { frame } = this.write
-    const { record, span } = this.#writes
+    const { record, range } = this.#writes
     const { clock } = this.#parts
     this.#assigners.primary = replica
     this.#hadValue ??= result.has(ResponseFlag.hadValue)
@@ -171,7 +171,7 @@ class Write implements WriteOwner {
     this.#incomplete = undefined
     const isLive = record.isLive(record.expiresAtMs === 0 ? 0 : clock.epochMs())
     summarizeRecord(this.#summary, frame, record, isLive)
-    this.write.replicateFirstPass(result.bodyIn(span), replica, result.flags, record.stamp.timeUs)
+    this.write.replicateFirstPass(result.bodyIn(range), replica, result.flags, record.stamp.timeUs)
   }
 
   #onDecodedDot(result: ResponseFrame, replica: string): void {
@@ -202,7 +202,7 @@ class Write implements WriteOwner {
     if (set !== assigned) return this.#replicateSet(set)
     this.#summarize(set)
     this.#incomplete = isFirstPass && !isComplete(set, stamp.id) ? set : undefined
-    const record = result.bodyIn(this.#writes.span)
+    const record = result.bodyIn(this.#writes.range)
     if (isFirstPass) this.write.replicateFirstPass(record, replica, result.flags, stamp.timeUs)
     else this.write.replicateToOthers(record, replica, result.flags)
   }
@@ -261,11 +261,11 @@ class Write implements WriteOwner {
   /** Replicates a set that no replica has yet. */
   #replicateSet(set: VersionSet): void {
     const record = encodeSet(set, this.#parts.actors)
-    const span = new Span()
-    span.set(record, wordViewOf(record), 0, record.length)
+    const range = new ByteRange()
+    range.set(record, wordViewOf(record), 0, record.length)
     this.#summarize(set)
     this.#incomplete = undefined
-    this.write.replicateToAll(span)
+    this.write.replicateToAll(range)
   }
 
   #summarize(set: VersionSet): void {
@@ -295,7 +295,7 @@ class Write implements WriteOwner {
     const { u8, bodyStart } = this.write.frame
     const isDelete = mutationCodeAt(u8, bodyStart) === MutationKinds.delete.code
     this.#summary.flags = isDelete && this.#hadValue === true ? ResponseFlag.hadValue : 0
-    this.write.complete(this.#summary.setReceipt(result.receiptIn(this.#writes.span)))
+    this.write.complete(this.#summary.setReceipt(result.receiptIn(this.#writes.range)))
   }
 }
 
@@ -318,7 +318,7 @@ export class Writes implements Service, WriteServices {
   readonly times = new ResponseTimes()
   readonly countsWrites = true
   readonly record = new RecordCursor()
-  readonly span = new Span()
+  readonly range = new ByteRange()
   readonly #writes: OperationPool<ReplicatedWrite<Write>>
 
   constructor(parts: CoordinatorParts, reads: Writes['reads'], replications: Writes['replications']) {

@@ -31,8 +31,8 @@ import { BucketLimits } from '../../config.ts'
 import type { OperationPool } from '../../engine/frames/operation.ts'
 import { type Handler, RequestFrame, type Service } from '../../engine/frames/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.ts'
+import { ByteRange } from '../../engine/storage/byte-range.ts'
 import { decodeSet } from '../../engine/storage/portable-record.ts'
-import { Span } from '../../engine/storage/span.ts'
 import { type EditIdentity, noIdentity } from '../../model/versions/merging/edit.ts'
 import { decodeEdits, joinEdits, outcomeEnd } from '../../model/versions/merging/edit-codec.ts'
 import { hasTooManyWrites } from '../../model/versions/merging/state-codec.ts'
@@ -174,19 +174,19 @@ class EditBundle implements WriteOwner {
     // The replica has refused all writes.
     if (recordBytes === 0) return this.onReplicated(undefined)
     this.write.markApplied()
-    const record = new Span()
+    const record = new ByteRange()
     record.set(u8, i32, recordStart, recordBytes)
     this.write.replicateToOthers(record, replica, result.flags)
   }
 
   onReplicated(replicated: ResponseFrame | undefined): void {
     const { u8, bodyStart } = this.#assigned
-    const { result, span } = this.#edits
+    const { result, range } = this.#edits
     let start = bodyStart
     for (const request of this.queue.sent) {
       const end = request.outcomesEnd(u8, start)
       result.createWith(this.#flags, u8.subarray(start, end))
-      this.#edits.respond(request, replicated === undefined ? result : result.setReceipt(replicated.receiptIn(span)))
+      this.#edits.respond(request, replicated === undefined ? result : result.setReceipt(replicated.receiptIn(range)))
       start = end
     }
     this.write.complete(result)
@@ -225,7 +225,7 @@ export class Edits implements Service, WriteServices {
   readonly times = new ResponseTimes()
   readonly countsWrites = false
   readonly result = new ResponseFrame()
-  readonly span = new Span()
+  readonly range = new ByteRange()
   readonly numbers: WriteNumbers
   readonly #parts: CoordinatorParts
   readonly #bundles: OperationPool<ReplicatedWrite<EditBundle>>

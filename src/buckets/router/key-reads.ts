@@ -18,7 +18,7 @@ import { FrameKind } from '../../engine/frames/frame.ts'
 import { KeyRecord } from '../../engine/frames/key-record.ts'
 import { digestBytes, RequestFlag } from '../../engine/frames/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.ts'
-import { Span } from '../../engine/storage/span.ts'
+import { ByteRange } from '../../engine/storage/byte-range.ts'
 import type { Callback, QuorumLevel, ReadOptions, ReadResponse, ResolvedBucket } from '../../model/requests.ts'
 import { partitionOfKey } from '../../model/slots.ts'
 import { DigestSum } from '../../model/versions/digest.ts'
@@ -28,7 +28,7 @@ import { smallRecordBytesMax } from './read-memory.ts'
 import type { RecordFormat } from './response-builder.ts'
 
 const digest = new DigestSum()
-const span = new Span()
+const range = new ByteRange()
 
 /**
  * How a read relates to the writes that its thread sends to a single node. `before`: it sees no
@@ -213,7 +213,7 @@ export class KeyRead extends ClientRequest<ReadResponse> {
     if (member === undefined || (isValid && this.#isEnough)) return this.onResult(result)
     if (!(result instanceof ResponseFrame)) frame.flags |= RequestFlag.hedged
     else if (isValid && reads.record.loadBody(result) === undefined && reads.mayUseRecord())
-      this.#keepOwnRecord(result.boundsIn(span))
+      this.#keepOwnRecord(result.boundsIn(range))
     this.#coordinatedMs = clock.monotonicMs()
     this.#reserveMemory()
     this.begin()

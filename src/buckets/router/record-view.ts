@@ -3,7 +3,7 @@
 import { copyBytes } from '../../base/bytes.ts'
 import type { BytePool, PoolBlock } from '../../base/memory/byte-pool.ts'
 import { KeyRecord } from '../../engine/frames/key-record.ts'
-import { Span } from '../../engine/storage/span.ts'
+import { ByteRange } from '../../engine/storage/byte-range.ts'
 import type { ETag, ReadResponse, Receipt, ResolvedBucket, ResponseValue } from '../../model/requests.ts'
 import { partitionOfKey } from '../../model/slots.ts'
 import { DigestSum, digest, digestText } from '../../model/versions/digest.ts'
@@ -19,7 +19,7 @@ export type VersionFormat = {
 /** What a response needs from the `ResponseBuilder` that made it. */
 type ContextSource = {
   readonly pool: BytePool
-  contextOf(record: KeyRecord, bucketId: number, partition: number, key: Span, isBorrowed: boolean): Uint8Array
+  contextOf(record: KeyRecord, bucketId: number, partition: number, key: ByteRange, isBorrowed: boolean): Uint8Array
 }
 
 export const noValues: readonly ResponseValue[] = Object.freeze([])
@@ -38,7 +38,7 @@ export class RecordView implements ReadResponse {
   receipt!: Receipt
   bucket!: ResolvedBucket
   format!: VersionFormat
-  readonly key = new Span()
+  readonly key = new ByteRange()
   partition = 0
   record!: KeyRecord
   isBorrowed = false
@@ -67,7 +67,7 @@ export class RecordView implements ReadResponse {
 }
 
 /** The record and the key of the `LazyReadResponse` that was used last. */
-const restored = { record: new KeyRecord(), key: new Span() }
+const restored = { record: new KeyRecord(), key: new ByteRange() }
 
 /**
  * The response to a read that has a context. It keeps only the key and the dots of the record, and

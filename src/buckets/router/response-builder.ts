@@ -13,9 +13,9 @@ import { noMemoryForValue } from '../../cluster/request-errors.ts'
 import { wallMsOf } from '../../cluster/time/store-clock.ts'
 import type { KeyRecord } from '../../engine/frames/key-record.ts'
 import { ResponseFlag, type ResponseFrame } from '../../engine/frames/response-frame.ts'
+import { ByteRange } from '../../engine/storage/byte-range.ts'
 import type { Allocate } from '../../engine/storage/record.ts'
 import type { RecordCursor } from '../../engine/storage/record-cursor.ts'
-import { Span } from '../../engine/storage/span.ts'
 import type { Clock } from '../../env.ts'
 import type {
   ListPage,
@@ -78,7 +78,7 @@ export class ResponseBuilder {
   readonly #options: ResponseBuilderOptions
   #knownMac: SipHash | undefined
   readonly #receipts = new ReceiptCache()
-  readonly #span = new Span()
+  readonly #range = new ByteRange()
   readonly #listed = new ListedRecords()
   /** The confirmations of this node's own replica in one epoch. */
   #own: Confirmation[] = []
@@ -114,7 +114,7 @@ export class ResponseBuilder {
   /** Returns the replicas that confirmed a response: those in its receipt, or else this node's own. */
   confirmationOf(result: ResponseFrame, mapWord: number): Confirmation {
     return result.receiptBytes > 0
-      ? this.#receipts.of(result.receiptIn(this.#span))
+      ? this.#receipts.of(result.receiptIn(this.#range))
       : this.own(mapWord, result.has(ResponseFlag.durable))
   }
 
@@ -181,7 +181,7 @@ export class ResponseBuilder {
     if (!cursor.isLive(checksExpiry && expiresAtMs !== 0 ? this.#options.clock.epochMs() : 0)) return noValues
     // Only small values are lent (`ReadOptions.borrows`). The caller may keep a larger one.
     const isBorrowed = form.borrows === true && stored.length <= scratchBytesMax
-    const bytes = isBorrowed ? this.#viewOf(stored) : this.#copyOfSpan(stored)
+    const bytes = isBorrowed ? this.#viewOf(stored) : this.#copyOfRange(stored)
     const storeMs = writtenAtMs(cursor)
     if (!isBorrowed) return [this.responseValueOf(bytes, contentType, expiresAtMs, storeMs, form)]
     const value = this.#values[0]!
@@ -192,7 +192,7 @@ export class ResponseBuilder {
     return this.#values
   }
 
-  #copyOfSpan({ u8, i32, start, length }: Span): Uint8Array {
+  #copyOfRange({ u8, i32, start, length }: ByteRange): Uint8Array {
     if (length <= pooledBytesMax) return this.pool.copyOfAligned(i32, start, length)
     const copy = this.allocate(length)
     copyBytes(u8, start, copy, 0, length)
@@ -203,7 +203,7 @@ export class ResponseBuilder {
    * Returns a view of a value without copying it. Reuses the previous view if possible, because
    * most reads of a thread find their value at the same place in one buffer.
    */
-  #viewOf({ u8, start, length }: Span): Uint8Array {
+  #viewOf({ u8, start, length }: ByteRange): Uint8Array {
     const latest = this.#latestValue
     if (latest.u8 !== u8 || latest.start !== start || latest.view.length !== length) {
       latest.u8 = u8
@@ -275,7 +275,7 @@ export class ResponseBuilder {
   }
 
   /** Returns the signed context that covers a record. If it is borrowed, the next one overwrites it. */
-  contextOf(record: KeyRecord, bucketId: number, partition: number, key: Span, isBorrowed: boolean): Uint8Array {
+  contextOf(record: KeyRecord, bucketId: number, partition: number, key: ByteRange, isBorrowed: boolean): Uint8Array {
     const { set, cursor, actors } = record
     const seen: Seen = set === undefined ? cursor.seen : { ...set, vector: contextVectorOf(set) }
     const bytes = seenBytes(seen)

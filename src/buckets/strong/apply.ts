@@ -24,11 +24,11 @@ import type { Applier } from '../../engine/shard/key-writer.ts'
 import { type BlockReason, type KeyWriter, malformed, noActorIndex, notInPlace } from '../../engine/shard/key-writer.ts'
 import { needsMoreSpace } from '../../engine/shard/record-growth.ts'
 import { intentKeyOf, isReservedKey } from '../../engine/shard/reserved-keys.ts'
+import { ByteRange } from '../../engine/storage/byte-range.ts'
 import { KeptRecords } from '../../engine/storage/found-record.ts'
 import { addressAfter, offsetInSlab } from '../../engine/storage/memory/arena.ts'
 import { decodeSet, encodeSet } from '../../engine/storage/portable-record.ts'
 import { encodeRecord, sizeOfRecord } from '../../engine/storage/record.ts'
-import { Span } from '../../engine/storage/span.ts'
 import type { ShardStore } from '../../engine/storage/store.ts'
 import { Seek } from '../../engine/storage/tables/reads/table-finder.ts'
 import { runCommandSequence } from '../../model/redis/command-sequence.ts'
@@ -79,7 +79,7 @@ export class StrongApplier implements Applier {
   readonly #frames = new FrameWriter()
   readonly #response = new ResponseFrame()
   readonly #record = new RequestFrame()
-  readonly #span = new Span()
+  readonly #range = new ByteRange()
   /** The highest term of a step, by partition. */
   readonly #terms = new Float64Array(Limits.partitions)
   /** The last sequence that this shard has used in a ballot. -1 until its first step after a start. */
@@ -196,8 +196,8 @@ export class StrongApplier implements Applier {
   #moveFramesToResult(flags: number): void {
     const { result } = this.#writer
     const { u8, i32, length } = this.#frames
-    this.#span.set(u8, i32, 0, length)
-    result.create(flags | ResponseFlag.durable, length).fillBody(this.#span)
+    this.#range.set(u8, i32, 0, length)
+    result.create(flags | ResponseFlag.durable, length).fillBody(this.#range)
     this.#frames.clear()
     this.#response.release()
     this.#record.release()

@@ -7,8 +7,8 @@
 import { zeroPadding } from '../../base/bytes.ts'
 import { Frame } from '../../engine/frames/frame.ts'
 import type { RequestFrame } from '../../engine/frames/request-frame.ts'
+import { ByteRange } from '../../engine/storage/byte-range.ts'
 import type { RecordCursor } from '../../engine/storage/record-cursor.ts'
-import { Span } from '../../engine/storage/span.ts'
 import { contentTypeCodeOf, DefaultType } from '../../model/versions/content-types.ts'
 import { smallAmountAt, smallCounterAt, writeSmallCounter } from '../../model/versions/counter.ts'
 import { MutationKinds } from '../../model/versions/mutation.ts'
@@ -30,7 +30,7 @@ const jsonCode = contentTypeCodeOf(DefaultType.json)
 
 export class InPlaceRequest {
   /** The encoded response of the last request. */
-  readonly response = new Span()
+  readonly response = new ByteRange()
   readonly #response = new Frame().allocate(responseBytesMax)
   readonly #metadata = new Frame().allocate(metadataBytesMax + 4 * responseBytesMax)
   readonly #counter = new Frame().allocate(32)

@@ -51,8 +51,8 @@ import { FrameReader, FrameWriter } from '../../engine/frames/packet.ts'
 import { type Handler, RequestFlag, RequestFrame, type Service } from '../../engine/frames/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.ts'
 import { intentKeyOf } from '../../engine/shard/reserved-keys.ts'
+import { ByteRange } from '../../engine/storage/byte-range.ts'
 import { emptyRecord } from '../../engine/storage/portable-record.ts'
-import { Span } from '../../engine/storage/span.ts'
 import type { Prepares } from './prepare.ts'
 import { notLeader } from './promised-terms.ts'
 import { StepKind } from './step-frame.ts'
@@ -129,7 +129,7 @@ const noFlags = 0
 const noBody = 0
 const noRequests: readonly LedRequest[] = []
 const done = new ResponseFrame().createWith(0, noBytes)
-const span = new Span()
+const range = new ByteRange()
 const nameOf = (bucketId: number, key: Uint8Array): string => `${bucketId} ${keyText(key)}`
 
 export class LeaderProposal extends Operation {
@@ -413,7 +413,7 @@ export class LeaderProposal extends Operation {
       while (record instanceof ResponseFrame) record = frames.next()
       if (this.#hasResponded[index]) continue
       record = this.#inTerm(record ?? this.#noRecord())
-      replications.replicate(record, record.bodyIn(span), self, ResponseFlag.durable, 0, this, this.tokenFor(index))
+      replications.replicate(record, record.bodyIn(range), self, ResponseFlag.durable, 0, this, this.tokenFor(index))
     }
   }
 
@@ -448,7 +448,7 @@ export class LeaderProposal extends Operation {
     if (result.has(ResponseFlag.unanimous) || !result.has(ResponseFlag.same)) {
       const known = this.#prepareRequest(index).resizeBody(result.bodyBytes)
       if (!result.has(ResponseFlag.unanimous)) known.kind = FrameKind.replicate
-      known.fillBody(result.bodyIn(span))
+      known.fillBody(result.bodyIn(range))
       known.copyTo(this.#known.append(known.bytes))
       this.hold(known.bytes)
     }
@@ -500,7 +500,7 @@ export class LeaderProposal extends Operation {
     assert(this.#phase === 'accepting' && this.#callsLeft === 0, 'A response must wait for a majority')
     this.requests = noRequests
     for (let index = 0; index < requests.length; index++) {
-      const response = this.#response.copy(frames.next() as ResponseFrame).setReceipt(this.#receipt.receiptIn(span))
+      const response = this.#response.copy(frames.next() as ResponseFrame).setReceipt(this.#receipt.receiptIn(range))
       requests[index]!.onResult(response, requests[index]!.token)
     }
   }

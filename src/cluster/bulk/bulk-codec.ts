@@ -3,7 +3,7 @@
  * the ranges.
  *
  *   router to coordinator    u64 time of the stamp in ms | { u16 partition, u32 size, entries }*
- *   coordinator to replica   u64 id of the load, u32 index of the frame | chunk or commit
+ *   coordinator to replica   u64 id of the bulk load, u32 index of the frame | chunk or commit
  *     chunk                  u8 0, u32 checksum | entries of the frame's partition
  *     commit                 u8 1, u32 epoch, u64 time of the stamp | ranges, or none for a first replica
  *   outcome                  u32 size, ranges | { u32 size, key }*
@@ -18,7 +18,7 @@ import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.
 import {
   bulkEntryOverheadMax,
   decodeRanges,
-  type EntrySpan,
+  type EntryRange,
   encodeRanges,
   writeBulkEntry,
 } from '../../engine/storage/bulk-entries.ts'
@@ -30,7 +30,7 @@ export type BulkChunk = { readonly checksum: number; readonly entries: Uint8Arra
 export type BulkCommit = { readonly epoch: number; readonly stampMs: number; readonly ranges: readonly DotRange[] }
 export type BulkStep = { readonly id: number; readonly index: number } & (BulkChunk | BulkCommit)
 
-const spanHeadBytes = 6
+const rangeHeadBytes = 6
 const stepHeadBytesMax = 25
 
 export const emptyOutcome = (): BulkOutcome => ({ ranges: [], heldKeys: new Set(), isCongested: false })
@@ -45,7 +45,7 @@ export function encodeBulkLoad(
   let bytesMax = 8
   for (const { key, values } of rows)
     bytesMax +=
-      spanHeadBytes + bulkEntryOverheadMax + key.length + values[0]!.contentType.length + values[0]!.value.length
+      rangeHeadBytes + bulkEntryOverheadMax + key.length + values[0]!.contentType.length + values[0]!.value.length
   return frameOf(bucketId, RequestFlag.changes, bytesMax, (writer, body) => {
     writer.u64(Math.floor(stamp.timeUs / 1000))
     for (let at = 0; at < rows.length; ) {
@@ -68,17 +68,20 @@ export function encodeBulkLoad(
   })
 }
 
-export function decodeBulkLoad(body: Uint8Array): { readonly stampMs: number; readonly spans: readonly EntrySpan[] } {
+export function decodeBulkLoad(body: Uint8Array): {
+  readonly stampMs: number
+  readonly entryRanges: readonly EntryRange[]
+} {
   const reader = new ByteReader(body)
   const stampMs = reader.u64()
-  const spans: EntrySpan[] = []
+  const entryRanges: EntryRange[] = []
   while (reader.remaining > 0) {
     const partition = reader.u16()
     const { length } = reader.view()
     const end = body.length - reader.remaining
-    spans.push({ partition, start: end - length, end })
+    entryRanges.push({ partition, start: end - length, end })
   }
-  return { stampMs, spans }
+  return { stampMs, entryRanges }
 }
 
 export function encodeStep(bucketId: number, partition: number, step: BulkStep): RequestFrame {

@@ -6,13 +6,14 @@
  *      yet.
  *   2. All other replicas, in every site, get those keys with their dots.
  *
- * So a load that fails halfway leaves what failed puts would leave, and exchanges repair that.
+ * So a bulk load that fails halfway leaves what failed puts would leave, and exchanges repair that.
  * engine/storage/partitions/bulk-ingest.ts has the rules for the dots.
  *
- * A load succeeds only if all replicas have synced it within one epoch. It has no levels, hints or
- * retries, because after any failure its caller puts the rows (buckets/row-writes.ts). Nor has it a
- * second pass. Instead it reports the keys that any replica held, and its caller puts those. That
- * replaces a value with a context, and a tombstone from a fast clock, which a stamp alone does not.
+ * A bulk load succeeds only if all replicas have synced it within one epoch. It has no levels,
+ * hints or retries, because after any failure its caller puts the rows (buckets/row-writes.ts). Nor
+ * has it a second pass. Instead it reports the keys that any replica held, and its caller puts
+ * those. That replaces a value with a context, and a tombstone from a fast clock, which a stamp
+ * alone does not.
  */
 import { keyText } from '../../base/bytes.ts'
 import type { SunwiseError } from '../../base/errors.ts'
@@ -21,7 +22,7 @@ import { RepairLimits } from '../../config.ts'
 import { handlerOf } from '../../engine/frames/operation.ts'
 import { type Handler, RequestFrame, type Service } from '../../engine/frames/request-frame.ts'
 import { ResponseFrame } from '../../engine/frames/response-frame.ts'
-import { assignDots, type EntrySpan } from '../../engine/storage/bulk-entries.ts'
+import { assignDots, type EntryRange } from '../../engine/storage/bulk-entries.ts'
 import { EntryReader } from '../../engine/storage/page-entries.ts'
 import type { Crc32, Done } from '../../env.ts'
 import type { DotRange } from '../../model/versions/dot-set.ts'
@@ -38,7 +39,7 @@ export type BulkLoadsOptions = BulkReceiverOptions & {
   readonly replicas: { of(node: string): Service }
 }
 
-/** The bytes of a load in flight to one replica. The requests of clients queue behind them. */
+/** The bytes of a bulk load in flight to one replica. The requests of clients queue behind them. */
 const windowBytes = 2 * RepairLimits.transferChunkBytesMax
 
 export class BulkLoads implements Service {
@@ -77,7 +78,7 @@ class BulkLoad {
   readonly #frame: RequestFrame
   readonly #replicaMap: ReplicaMap
   readonly #stampMs: number
-  readonly #spans: readonly EntrySpan[]
+  readonly #entryRanges: readonly EntryRange[]
   /** The replicas of each partition, beginning with the one that assigns the dots. */
   readonly #replicas: ReadonlyMap<number, readonly string[]>
 
@@ -86,10 +87,10 @@ class BulkLoad {
     this.#receiver = receiver
     this.#frame = frame
     this.#replicaMap = options.replicaMap()
-    const { stampMs, spans } = decodeBulkLoad(frame.body)
+    const { stampMs, entryRanges } = decodeBulkLoad(frame.body)
     this.#stampMs = stampMs
-    this.#spans = spans
-    this.#replicas = new Map(spans.map(({ partition }) => [partition, this.#replicasOf(partition)]))
+    this.#entryRanges = entryRanges
+    this.#replicas = new Map(entryRanges.map(({ partition }) => [partition, this.#replicasOf(partition)]))
   }
 
   #replicasOf(partition: number): readonly string[] {
@@ -102,12 +103,12 @@ class BulkLoad {
   run(done: Done): void {
     const refusal = this.#refusal()
     if (refusal !== undefined) return done(refusal)
-    this.#storeOn('first', this.#spans, (error) => {
+    this.#storeOn('first', this.#entryRanges, (error) => {
       if (error !== undefined) return done(error)
       const { ranges } = this.outcome
       if (ranges.length !== this.#replicas.size) return done(cannotLoad('a replica has assigned no dots'))
-      assignDots(this.#frame.body, this.#spans, ranges)
-      const stored = this.#spans.map((span) => this.#withoutHeldKeys(span))
+      assignDots(this.#frame.body, this.#entryRanges, ranges)
+      const stored = this.#entryRanges.map((entryRange) => this.#withoutHeldKeys(entryRange))
       this.#storeOn('others', stored, done)
     })
   }
@@ -128,23 +129,23 @@ class BulkLoad {
    * as deleted. On another replica, such an entry would first replace the key's value, and then
    * vanish.
    */
-  #withoutHeldKeys(span: EntrySpan): EntrySpan {
+  #withoutHeldKeys(entryRange: EntryRange): EntryRange {
     const { heldKeys } = this.outcome
-    if (heldKeys.size === 0) return span
+    if (heldKeys.size === 0) return entryRange
     const { body } = this.#frame
-    let end = span.start
-    for (const entry = new EntryReader(body, span.start, span.end); entry.next(); ) {
+    let end = entryRange.start
+    for (const entry = new EntryReader(body, entryRange.start, entryRange.end); entry.next(); ) {
       if (heldKeys.has(keyText(entry.key))) continue
       body.copyWithin(end, entry.start, entry.end)
       end += entry.end - entry.start
     }
-    return { ...span, end }
+    return { ...entryRange, end }
   }
 
-  #storeOn(which: 'first' | 'others', spans: readonly EntrySpan[], done: Done): void {
+  #storeOn(which: 'first' | 'others', entryRanges: readonly EntryRange[], done: Done): void {
     const { body } = this.#frame
     const byNode = new Map<string, PageChunk[]>()
-    for (const { partition, start, end } of spans) {
+    for (const { partition, start, end } of entryRanges) {
       const [first, ...others] = this.#replicas.get(partition)!
       const chunk = { partition, entries: body.subarray(start, end), checksum: this.#options.crc32(body, start, end) }
       for (const node of which === 'first' ? [first!] : others) {

@@ -39,7 +39,7 @@ type IncomingBulkLoad = {
   bytes: number
 }
 
-/** Further loads are refused, and so are larger ones. Entries are somewhat larger than their rows. */
+/** Further bulk loads are refused, and so are larger ones. Entries are somewhat larger than their rows. */
 const incomingMax = 2 * RepairLimits.ingestsMax
 const loadBytesMax = 2 * rowsPageBytes
 /** Transfers count their ingests from 1. */
@@ -53,7 +53,7 @@ export const cannotLoad = (why: string): SunwiseError =>
 
 export class BulkReceiver implements Service {
   readonly #options: BulkReceiverOptions
-  /** The loads whose commit has not arrived, by id. */
+  /** The bulk loads whose commit has not arrived, by id. */
   readonly #incoming = new Map<number, IncomingBulkLoad>()
 
   constructor(options: BulkReceiverOptions) {
@@ -82,7 +82,7 @@ export class BulkReceiver implements Service {
     )
   }
 
-  /** Frees the chunks of the loads whose coordinator has given up. */
+  /** Frees the chunks of the bulk loads whose coordinator has given up. */
   tick(nowMs: number): void {
     for (const [id, load] of this.#incoming) if (nowMs > load.deadlineMs) this.#discard(id, load)
   }

@@ -9,11 +9,14 @@
  * - A has all dots up to the highest that B has seen. A dot set is never ahead of the data, so A
  *   has each of these writes, or what replaced it.
  *
- * The second rule needs B to know its highest dots. But its dot set may lag: a transfer brings
- * tables without dots, and a restart loses the dot sets that did not fit into the head of a log
- * segment. So B says whether it has watched the partition since it was empty. If not, the rule
- * holds only after an exchange has brought A all of B's data, and until B restarts or resyncs, or
- * the partition moves.
+ * The second rule needs B to know its highest dots. Say B has received a write with the dot C:9 in
+ * a transfer, which brings tables without their dots. B's dot set may still end at C:5, so A would
+ * seem to cover B although it lacks that write. A restart can have the same effect, because it
+ * loses the dot sets that did not fit into the head of a log segment.
+ *
+ * So B's summary says whether B has seen the dot of every write since the partition was empty. If
+ * it has not, A uses the second rule only after an exchange has brought it all of B's data. That
+ * exchange counts until B restarts or resyncs, or the partition moves.
  */
 import { isSameBytes, noBytes } from '../../base/bytes.ts'
 import type { Clock } from '../../env.ts'

@@ -30,7 +30,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import { decodedSet, type KeyRecord } from '../../engine/frames/key-record.ts'
 import { digestBytes, RequestFlag, type RequestFrame } from '../../engine/frames/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.ts'
-import { Span } from '../../engine/storage/span.ts'
+import { ByteRange } from '../../engine/storage/byte-range.ts'
 import type { ActorRegistry } from '../../model/versions/actor-registry.ts'
 import { DigestSum, isSameDigest, readDigest } from '../../model/versions/digest.ts'
 import { boundsAgree } from '../../model/versions/dot-bounds.ts'
@@ -56,7 +56,7 @@ type ComparisonOptions = {
 }
 
 const sum = new DigestSum()
-const [readBounds, unreadBounds] = [new Span(), new Span()]
+const [readBounds, unreadBounds] = [new ByteRange(), new ByteRange()]
 
 export class RecordComparison {
   readonly usesDigests: boolean

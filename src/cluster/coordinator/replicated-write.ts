@@ -26,7 +26,7 @@ import { FrameKind } from '../../engine/frames/frame.ts'
 import { handlerOf } from '../../engine/frames/operation.ts'
 import { RequestFrame, type Service } from '../../engine/frames/request-frame.ts'
 import { ResponseFrame } from '../../engine/frames/response-frame.ts'
-import type { Span } from '../../engine/storage/span.ts'
+import type { ByteRange } from '../../engine/storage/byte-range.ts'
 import type { ResolvedBucket } from '../../model/requests.ts'
 import type { CoordinatorParts } from '../coordinator-parts.ts'
 import { bitOf, countOf, firstPosition, hasPosition, maskOf } from '../masks.ts'
@@ -364,7 +364,7 @@ export class ReplicatedWrite<Owner extends WriteOwner> extends QuorumCall {
   // The other replicas.
 
   /** Starts step 3 for a record that `holder` has already. It has responded with `holderFlags`. */
-  replicateToOthers(record: Span, holder: string, holderFlags: number): void {
+  replicateToOthers(record: ByteRange, holder: string, holderFlags: number): void {
     this.#replicate(record, holder, holderFlags, unchecked)
   }
 
@@ -372,16 +372,16 @@ export class ReplicatedWrite<Owner extends WriteOwner> extends QuorumCall {
    * Like `replicateToOthers`, for the first pass of a blind write with a stamp of `stampUs`. Each
    * replica reports a conflict if it has seen writes that the record lacks.
    */
-  replicateFirstPass(record: Span, holder: string, holderFlags: number, stampUs: number): void {
+  replicateFirstPass(record: ByteRange, holder: string, holderFlags: number, stampUs: number): void {
     this.#replicate(record, holder, holderFlags, stampUs)
   }
 
   /** Starts step 3 for a record that no replica has yet, so that none counts as an ack in advance. */
-  replicateToAll(record: Span): void {
+  replicateToAll(record: ByteRange): void {
     this.#replicate(record, noHolder, noFlags, unchecked)
   }
 
-  #replicate(record: Span, holder: string | undefined, holderFlags: number, stampUs: number): void {
+  #replicate(record: ByteRange, holder: string | undefined, holderFlags: number, stampUs: number): void {
     this.#enter('replicating')
     this.#services.replications.replicate(this.frame, record, holder, holderFlags, stampUs, this, this.tokenFor(0))
   }

@@ -28,8 +28,8 @@ import { decodedSet } from '../../engine/frames/key-record.ts'
 import { Operation, type OperationPool } from '../../engine/frames/operation.ts'
 import { type Handler, RequestFlag, type RequestFrame } from '../../engine/frames/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.ts'
+import type { ByteRange } from '../../engine/storage/byte-range.ts'
 import { emptyRecord, encodeSet } from '../../engine/storage/portable-record.ts'
-import type { Span } from '../../engine/storage/span.ts'
 import { laterStamp } from '../../model/versions/stamp.ts'
 import { emptyVersionSet, joinVectors, type VersionSet } from '../../model/versions/version-set.ts'
 import type { CoordinatorParts } from '../coordinator-parts.ts'
@@ -283,7 +283,7 @@ export class Replication extends Operation {
     return this.#result
   }
 
-  #receipt(isDegraded: boolean): Span {
+  #receipt(isDegraded: boolean): ByteRange {
     const { plan, nodes } = this.#quorum
     const { durable } = this.#votes
     // Ignore acks from nodes that lost the key in a later epoch.
@@ -370,7 +370,7 @@ export class Replications {
    */
   replicate(
     frame: RequestFrame,
-    record: Span,
+    record: ByteRange,
     holder: string | undefined,
     holderFlags: number,
     stampUs: number,

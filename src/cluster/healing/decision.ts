@@ -61,18 +61,20 @@ const healingOff: EvictionWait = {
 export function decideEvictions(topology: Topology, evidence: Evidence): EvictionDecision {
   const isDown: IsDown = (nodeId) => evidence.silences.has(nodeId)
   const down = placedMembers(topology).filter(({ nodeId }) => isDown(nodeId))
-  const siteWait = siteWaitsOf(topology, isDown)
+  const siteBlocker = cachedSiteBlockers(topology, isDown)
   const outlooks: Outlook[] = []
   let changes: readonly MemberChange[] = []
   // Each site is decided by itself, so that a wait in one does not hold up the others.
   for (const inSite of Map.groupBy(down, ({ site }) => site).values()) {
-    const found = inSite.map((member) => outlookOf(topology, member, evidence, siteWait(member)))
+    const found = inSite.map((member) => outlookOf(topology, member, evidence, siteBlocker(member)))
     const isDue = ({ dueInMs, wait }: Outlook): boolean => dueInMs === 0 && wait === undefined
     const due = inSite.filter((_, index) => isDue(found[index]!))
     const wanted = [...changes, ...due.map((member) => evictionOf(member, evidence))]
     const { reports } = evidence
     const isReady = due.length > 0 && reports !== undefined
-    const wait = isReady ? (lossWaitOf(topology, wanted, isDown) ?? diskWaitOf(topology, wanted, reports)) : undefined
+    const wait = isReady
+      ? (findLossBlocker(topology, wanted, isDown) ?? diskWaitOf(topology, wanted, reports))
+      : undefined
     if (isReady && wait === undefined) changes = wanted
     outlooks.push(...found.map((outlook) => (isDue(outlook) ? { ...outlook, wait } : outlook)))
   }
@@ -109,7 +111,7 @@ function outlookOf(
   topology: Topology,
   member: TopologyMember,
   evidence: Evidence,
-  siteWait: EvictionWait | undefined,
+  siteBlocker: EvictionWait | undefined,
   change: MemberChange = evictionOf(member, evidence),
 ): Outlook {
   const { nodeId } = member
@@ -118,27 +120,30 @@ function outlookOf(
   const dueInMs = Math.max(0, Math.ceil(healAfterMs - silences.get(nodeId)!.downMs))
   if (healAfterMs === 0) return { nodeId, dueInMs, wait: healingOff }
   const wait =
-    siteWait ??
-    lossWaitOf(topology, [change], (each) => silences.has(each)) ??
+    siteBlocker ??
+    findLossBlocker(topology, [change], (each) => silences.has(each)) ??
     (dueInMs === 0 && reports !== undefined ? reachedWaitOf(nodeId, healAfterMs, reports) : undefined)
   return { nodeId, dueInMs, wait }
 }
 
 /**
- * Returns `siteWaitOf` as a function of the member. Members of the same kind share one result,
+ * Returns `findSiteBlocker` as a function of the member. Members of the same kind share one result,
  * because the outage of a zone would otherwise cost the square of the number of members.
  */
-export function siteWaitsOf(topology: Topology, isDown: IsDown): (member: TopologyMember) => EvictionWait | undefined {
+export function cachedSiteBlockers(
+  topology: Topology,
+  isDown: IsDown,
+): (member: TopologyMember) => EvictionWait | undefined {
   const waits = new Map<string, EvictionWait | undefined>()
   return (member) => {
     const kind = `${member.site} ${member.state}`
-    if (!waits.has(kind)) waits.set(kind, siteWaitOf(topology, member, isDown))
+    if (!waits.has(kind)) waits.set(kind, findSiteBlocker(topology, member, isDown))
     return waits.get(kind)
   }
 }
 
 /** Returns the reason to wait that follows from the members of a site that are down, taken together. */
-function siteWaitOf(topology: Topology, member: TopologyMember, isDown: IsDown): EvictionWait | undefined {
+function findSiteBlocker(topology: Topology, member: TopologyMember, isDown: IsDown): EvictionWait | undefined {
   const { replicationFactor } = topology
   const placed = placedMembers(topology).filter(({ site }) => site === member.site)
   const normal = placed.filter(({ state }) => state === 'normal')
@@ -195,7 +200,11 @@ function zoneWaitOf(
 }
 
 /** Returns the reason why these changes are for a person to decide. */
-function lossWaitOf(topology: Topology, changes: readonly MemberChange[], isDown: IsDown): EvictionWait | undefined {
+function findLossBlocker(
+  topology: Topology,
+  changes: readonly MemberChange[],
+  isDown: IsDown,
+): EvictionWait | undefined {
   const members = membersAfter(topology, changes)
   if (isRefusal(members)) {
     const why = members.refused === 'FORCE_NEEDED' ? 'it may hold the only copy of some writes' : members.why

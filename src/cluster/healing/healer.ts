@@ -6,7 +6,9 @@
  * counts on the monotonic clock, and only while this node runs and reaches a majority of the
  * voters. So a restart, a pause or a wrong clock can only delay an eviction. The time of an outage
  * does not count either. Otherwise the last nodes to return from one would be evicted at once.
- * Only a node that is no member counts it, because the outage may last until it replaces a member.
+ *
+ * An empty node that waits to replace a dead member does count the time of an outage. Otherwise it
+ * could wait for ever, because only its joining may end that outage.
  *
  * The object has no thread, clock or socket of its own: `tick` drives it.
  */
@@ -22,13 +24,13 @@ import { hasMajority } from '../topology/replica-sets.ts'
 import { isRefusal, memberLabel, placedMembers, type Topology } from '../topology/topology.ts'
 import { changeMembers, type NewMember } from '../topology/transitions.ts'
 import {
+  cachedSiteBlockers,
   decideEvictions,
   decideReplacement,
   type EvictionDecision,
   type Evidence,
   partitionsLackingCopy,
   type Silence,
-  siteWaitsOf,
 } from './decision.ts'
 import type { HealingReport, Outlook } from './healing-report.ts'
 
@@ -116,14 +118,14 @@ export class Healer {
     const down = placed.filter(({ nodeId }) => !this.#isAlive(nodeId))
     const ids = new Set(down.map(({ nodeId }) => nodeId))
     const isMember = topology.members.some(({ nodeId }) => nodeId === this.#options.self)
-    const siteWait = siteWaitsOf(topology, (nodeId) => ids.has(nodeId))
+    const siteBlocker = cachedSiteBlockers(topology, (nodeId) => ids.has(nodeId))
     const silences = down.map((member) => {
       const known = this.#silences.get(member.nodeId)
       if (known === undefined) {
         const siteSize = placed.filter(({ site, state }) => site === member.site && state === 'normal').length
         return [member.nodeId, { downMs: 0, siteSize, sinceMs: this.#countedMs }] as const
       }
-      const reason = siteWait(member)?.reason
+      const reason = siteBlocker(member)?.reason
       const isOutage = isMember && (reason === 'outage' || reason === 'fewerZones')
       return [member.nodeId, isOutage ? known : { ...known, downMs: known.downMs + elapsedMs }] as const
     })

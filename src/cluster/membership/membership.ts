@@ -177,7 +177,7 @@ export class Membership {
   readonly #relays = new Map<number, Relay>()
   #order: Known[] = []
   #probe: Probe | undefined
-  /** Starts at a random number, so that late responses to an earlier run match no probe. */
+  /** Starts at a random number, so that late responses to an earlier process run match no probe. */
   #sequence: number
   #awareness = 0
   #nextProbeMs: number

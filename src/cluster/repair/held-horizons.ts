@@ -8,9 +8,15 @@
  * what they had reached when it left. Until then it was a member, so it has no unsent write from
  * before that time. When it is forgotten, the horizon moves up to the limit of the next one.
  *
- * A node that returns brings writes from after its limit, which the other evicted nodes lack. So
- * their limits drop to what was reached when it left. They drop no further, even if its own limit
- * has, or a chain of returns would stop the horizon for good.
+ * Say A is evicted when the rounds have reached 10:00, and B when they have reached 11:00. A then
+ * returns with a delete from 10:30, which B lacks. If B's limit stayed at 11:00, the replicas could
+ * purge that tombstone, and B could later bring back the deleted value. So when a
+ * node returns, the limits of the other evicted nodes drop to what the rounds had reached when it
+ * left: B's limit becomes 10:00.
+ *
+ * Now say C was evicted at 12:00, after A's return, and then B returns. C's limit drops to 11:00,
+ * when B left, and not to B's lowered limit of 10:00. Otherwise a chain of returns would stop the
+ * horizon for good.
  *
  * All of this is in memory: 16 KiB for each evicted node. After a restart the limits are 0, which
  * only keeps tombstones longer.

@@ -1,10 +1,11 @@
 /**
- * Loads the hints that earlier runs left in the shards. It reads partition by partition, a few
- * slices per tick, while the hint store has space. When the store is full, the loader stops and
+ * Loads the hints that earlier process runs left in the shards. It reads partition by partition, a
+ * few slices per tick, while the hint store has space. When the store is full, the loader stops and
  * later continues from the same cursor.
  *
- * The loader may also find hints of this run, which the store already knows. Hints that this run
- * adds behind the loader's position are in memory. So one pass finds all older hints.
+ * The loader may also find hints of this process run, which the store already knows. Hints that
+ * this process run adds behind the loader's position are in memory. So one pass finds all older
+ * hints.
  */
 
 import { Limits } from '../../config.ts'
@@ -40,7 +41,7 @@ export class HintLoader {
     this.#options = options
   }
 
-  /** Whether all hints of earlier runs were loaded. */
+  /** Whether all hints of earlier process runs were loaded. */
   get isDone(): boolean {
     return this.#cursor === undefined
   }

@@ -118,7 +118,7 @@ export class HintStore implements HintSink {
   readonly hinted = new HintedCounters()
   #sweepCursor: Iterator<Hint> | undefined
   readonly counters = {
-    /** All hints stored, including those of earlier runs. */
+    /** All hints stored, including those of earlier process runs. */
     kept: 0,
     delivered: 0,
     /**
@@ -166,15 +166,15 @@ export class HintStore implements HintSink {
   }
 
   /**
-   * Loads hints of earlier runs without delivering any, while this node waits for its rollback
-   * check (rollback-check.ts). The checks of other nodes need the counters in these hints, so nodes
-   * that start together would otherwise wait for each other.
+   * Loads hints of earlier process runs without delivering any, while this node waits for its
+   * rollback check (rollback-check.ts). The checks of other nodes need the counters in these hints,
+   * so nodes that start together would otherwise wait for each other.
    */
   load(): void {
     this.#loader.tick(this.#options.clock.monotonicMs())
   }
 
-  /** Delivers hints and loads those of earlier runs. */
+  /** Delivers hints and loads those of earlier process runs. */
   tick(): void {
     const nowMs = this.#options.clock.monotonicMs()
     this.#loader.tick(nowMs)
@@ -276,7 +276,7 @@ export class HintStore implements HintSink {
     })
   }
 
-  /** Adds a hint of an earlier run. Returns false if there is no space for it now. */
+  /** Adds a hint of an earlier process run. Returns false if there is no space for it now. */
   #addLoaded({ target, bucketId, key, storedAtMs, set }: ListedHint): boolean {
     const setBytes = set.length
     if (setBytes > 0) this.hinted.record(partitionOfKey(key), set)
@@ -555,7 +555,8 @@ export class HintStore implements HintSink {
   #markDirty({ target, key, sinceMs }: Hint): void {
     const partition = partitionOfKey(key)
     for (const node of this.#nodesOf(target, partition)) {
-      // The tracker is only in memory, so it has not recorded the missed writes of earlier runs.
+      // The tracker is only in memory, so it has not recorded the missed writes of earlier process
+      // runs.
       this.#options.tracker.missed(partition, node)
       this.#options.tracker.markDirty(partition, node, sinceMs)
     }

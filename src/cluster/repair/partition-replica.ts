@@ -113,8 +113,8 @@ export class PartitionReplica {
   initialDotSet: InitialDotSet | undefined
   wanted: WantedPartition | undefined
   /**
-   * Number of drops and of completed resyncs in this run. Each invalidates this node's earlier
-   * responses about the partition.
+   * Number of drops and of completed resyncs in this process run. Each invalidates this node's
+   * earlier responses about the partition.
    */
   resets = 0
 
@@ -206,7 +206,7 @@ export class PartitionReplica {
     this.#handOverSince(before.stage === 'cleanUp' ? before.since : this.#topology.epoch)
   }
 
-  /** Call when the shard has a dot set: one from a track command, or one from an earlier run. */
+  /** Call when the shard has a dot set: one from a track command, or one from an earlier process run. */
   recordDotSet(started?: InitialDotSet): void {
     // The drop removes that dot set too, so a late response must not mark it as present.
     if (this.#state === 'gone') return

@@ -35,7 +35,7 @@ export class PeerProgress {
     return this.#seen.get(nodeId) ?? noRunProgress
   }
 
-  /** Records a later generation of a member. If it is of a new run, the position restarts at 0. */
+  /** Records a later generation of a member. If it is of a new process run, the position restarts at 0. */
   recordGeneration(nodeId: string, run: number, generation: number): void {
     const before = this.of(nodeId)
     if (generation <= before.generation) return
@@ -45,7 +45,7 @@ export class PeerProgress {
 
   /**
    * Records the position in a member's message. Ignores runs that the member has not announced, so
-   * that a rolled-back member cannot change the evidence about its earlier run.
+   * that a rolled-back member cannot change the evidence about its earlier process run.
    */
   recordPosition(nodeId: string, run: number, position: number): void {
     const seen = this.#seen.get(nodeId)

@@ -3,8 +3,8 @@
  * choose what to compare first, and moves to learn when data has arrived. Each pair of a partition
  * and a peer is in one of four states:
  *
- * unknown   They were not compared in this run. After a start everything is compared again, so the
- *           tracker is not stored.
+ * unknown   They were not compared in this process run. After a start everything is compared again,
+ *           so the tracker is not stored.
  * equal     Both sides have all writes that either had before `asOfMs`. A complete exchange proved
  *           it, and the peer has missed no write that this node coordinated since.
  * behind    The peer has missed a write since that exchange began. `equalAsOfMs` still holds, and

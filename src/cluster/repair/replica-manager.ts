@@ -50,7 +50,7 @@ const responseTimeoutMs = 1000
 const resyncsPerTick = 2
 /** A node that knows of no other holder of a partition trusts that only after this many ticks. */
 const ticksAlone = 400
-/** Partitions checked per tick, for lost data and for data of earlier runs. */
+/** Partitions checked per tick, for lost data and for data of earlier process runs. */
 const checksPerTick = 64
 
 export class ReplicaManager implements ComparedPartitions {

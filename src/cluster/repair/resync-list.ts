@@ -1,6 +1,6 @@
 /**
  * The durable list of partitions in which this node may lack writes that it once acknowledged. A
- * node that starts with no files, or with files other than those of its last run, lists all
+ * node that starts with no files, or with files other than those of its last process run, lists all
  * partitions. A damaged partition is listed before its bad blocks are removed. A partition leaves
  * the list once it has resynced (partition-replica.ts), has no other replicas, or is filled by a
  * move.

@@ -19,8 +19,8 @@
  *   unknown    Some members do not respond. The node serves, and its next write takes a new actor.
  *              It continues to query, and accepts data only from members that have responded
  *
- * A member keeps its evidence about an earlier run until the node has checked it. Otherwise the
- * first announcement of a rolled-back node would overwrite the proof of the rollback:
+ * A member keeps its evidence about an earlier process run until the node has checked it. Otherwise
+ * the first announcement of a rolled-back node would overwrite the proof of the rollback:
  *
  *   node                                  member
  *     announce(run, generation)       ->
@@ -46,10 +46,10 @@ export type RollbackVerdict = 'old' | 'current' | 'unknown'
 
 export type RollbackCheckOptions = {
   readonly self: string
-  /** The actor that this run began with. */
+  /** The actor that this process run began with. */
   readonly actor: ActorId
   /**
-   * This run created the actor and writes under it at once. So a member that reports higher
+   * This process run created the actor and writes under it at once. So a member that reports higher
    * counters of the actor is no sign of a rollback.
    */
   readonly isActorNew: boolean
@@ -109,12 +109,12 @@ export class RollbackCheck {
   #hasHistory = false
   #isAdvancing = false
   #isStoringLoss = false
-  /** The highest generation of this node that a member has seen in another run. */
+  /** The highest generation of this node that a member has seen in another process run. */
   #generationSeen = 0
   #others: ReadonlySet<string> = new Set()
   /** Members that have reported this node's counters. */
   readonly #sentCounters = new Set<string>()
-  /** Members whose evidence was checked, with the generation of this run that each has seen. */
+  /** Members whose evidence was checked, with the generation of this process run that each has seen. */
   readonly #checked = new Map<string, number>()
   /** The highest counters of `actor` in the files, by partition. Undefined until they are read. */
   #own: readonly number[] | undefined
@@ -132,7 +132,7 @@ export class RollbackCheck {
     this.#beganMs = options.pauses.awakeMs
   }
 
-  /** The id of this run, and its log position now. Every data message carries both. */
+  /** The id of this process run, and its log position now. Every data message carries both. */
   get run(): number {
     return this.#history.run
   }
@@ -172,8 +172,8 @@ export class RollbackCheck {
    * voters, in which it counts itself.
    */
   remembersVotes(voters: readonly string[]): boolean {
-    // Each vote stores the history. If that still lacked the end of the previous run, intact files
-    // could look old after a crash.
+    // Each vote stores the history. If that still lacked the end of the previous process run,
+    // intact files could look old after a crash.
     if (!this.#hasHistory) return false
     // After `old`, the node votes under a new acceptor id.
     if (!this.#mayBeOld) return true
@@ -228,7 +228,8 @@ export class RollbackCheck {
     // counters of a replaced actor.
     this.#withOwn(() => {})
     for (const other of this.#others) {
-      // With -1, an unchecked member is queried even before this run has stored a generation.
+      // With -1, an unchecked member is queried even before this process run has stored a
+      // generation.
       const isBehind = (this.#checked.get(other) ?? -1) < this.#history.storedGeneration
       if (isBehind && (queriesAll || this.#options.isUrgent(other))) this.#announce(other)
       if (queriesAll && !this.#sentCounters.has(other)) this.#requestCounters(other)
@@ -248,8 +249,8 @@ export class RollbackCheck {
   }
 
   /**
-   * Stores a generation of this run that is higher than any that the members have seen. They ignore
-   * any other (peer-progress.ts), and would collect no evidence about this run.
+   * Stores a generation of this process run that is higher than any that the members have seen.
+   * They ignore any other (peer-progress.ts), and would collect no evidence about this process run.
    */
   #advanceIfBehind(): void {
     if (!this.#hasHistory || this.#isAdvancing || this.#history.storedGeneration > this.#generationSeen) return
@@ -261,8 +262,8 @@ export class RollbackCheck {
   }
 
   #announce(to: string): void {
-    // The response is compared with the history. Until that has the end of the previous run, any
-    // position that a member has seen would look like a rollback.
+    // The response is compared with the history. Until that has the end of the previous process
+    // run, any position that a member has seen would look like a rollback.
     if (!this.#hasHistory) return
     const { run, storedGeneration: generation } = this.#history
     // The member must keep its evidence of a rollback until the loss is stored here. After a crash,
@@ -278,11 +279,11 @@ export class RollbackCheck {
   #onAnnouncement(from: string, { run, generation, isChecked }: Announcement): void {
     if (this.#others.has(from)) {
       const { run: before } = this.peers.of(from)
-      // Keep the evidence about an earlier run until the member says that it has checked it. Run 0
-      // means that there is no such evidence.
+      // Keep the evidence about an earlier process run until the member says that it has checked
+      // it. Run 0 means that there is no such evidence.
       if (isChecked || before === 0 || before === run) this.peers.recordGeneration(from, run, generation)
-      // The member has restarted, and may have lost what it had seen of this run. Resetting the
-      // generation makes `tick` announce this run again.
+      // The member has restarted, and may have lost what it had seen of this process run. Resetting
+      // the generation makes `tick` announce this process run again.
       if (!isChecked && this.#checked.has(from)) this.#checked.set(from, 0)
     }
     this.#options.send(from, rollbackCodec.encode({ type: 'seen', run, progress: this.peers.of(from) }))
@@ -296,7 +297,7 @@ export class RollbackCheck {
     const isFirst = !this.#checked.has(from)
     this.#checked.set(from, isOfThisRun ? seen.generation : 0)
     this.#advanceIfBehind()
-    // Tell the member that its evidence was checked, so that it starts to record this run.
+    // Tell the member that its evidence was checked, so that it starts to record this process run.
     if (isFirst && !isOfThisRun) this.#announce(from)
     this.#evaluate()
   }
@@ -336,8 +337,8 @@ export class RollbackCheck {
   #compare(from: string, reported: Counters): void {
     this.#withOwn((own) => {
       this.#sentCounters.add(from)
-      // After `current`, this run has written under the actor itself, so higher counters are no
-      // evidence.
+      // After `current`, this process run has written under the actor itself, so higher counters
+      // are no evidence.
       const isEvidence = !this.#options.isActorNew && this.#verdict !== 'current'
       if (isEvidence && reported.some(([partition, counter]) => counter > own[partition]!)) this.#reportRollback()
       this.#evaluate()
@@ -363,8 +364,9 @@ export class RollbackCheck {
   #evaluate(): void {
     if (this.#verdict === 'old' || this.#verdict === 'current') return
     const hasResponded = (other: string): boolean => this.#sentCounters.has(other) && this.#checked.has(other)
-    // Members ignore the log positions of a run until it has announced a stored generation. Writes
-    // acknowledged before that would leave no progress as evidence, so `current` waits for it.
+    // Members ignore the log positions of a process run until it has announced a stored generation.
+    // Writes acknowledged before that would leave no progress as evidence, so `current` waits for
+    // it.
     const isCurrent = this.#history.storedGeneration > 0 && this.#others.values().every(hasResponded)
     const isLate = this.#verdict === undefined && this.#options.pauses.awakeMs - this.#beganMs >= verdictTimeoutMs
     if (!isCurrent && !isLate) return

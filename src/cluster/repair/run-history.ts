@@ -3,7 +3,7 @@
  * Other members report what they have seen of this node (peer-progress.ts). If that is not in the
  * history, the files were rolled back (rollback-check.ts).
  *
- * The position of a run is stored by the next run, which reads it from the logs.
+ * The position of a process run is stored by the next process run, which reads it from the logs.
  */
 import * as v from 'valibot'
 import { Codec } from '../../base/codec.ts'
@@ -16,9 +16,9 @@ import type { Catalog, Done } from '../../env.ts'
  */
 export const runHistoryMax = 64
 
-/** How far a node got in one run. */
+/** How far a node got in one process run. */
 export const runProgressShape = v.object({
-  /** Random id of the run, never 0. Runs that start from the same snapshot have different ids. */
+  /** Random id of the process run, never 0. Runs that start from the same snapshot have different ids. */
   run: u32,
   /** Grows with each start and each vote of the node. */
   generation: uint,
@@ -35,13 +35,13 @@ export const runsCodec = new Codec(2, list(runProgressShape, runHistoryMax))
 
 export class RunHistory {
   readonly #catalog: Catalog
-  /** Id of the current run. */
+  /** Id of the current process run. */
   readonly run: number
   #earlier: readonly RunProgress[]
   #generation: number
   /**
-   * The latest generation of this run that is durable, or 0. Only this one may be sent: after a
-   * crash, a higher one would make intact files look old.
+   * The latest generation of this process run that is durable, or 0. Only this one may be sent:
+   * after a crash, a higher one would make intact files look old.
    */
   storedGeneration = 0
 
@@ -53,7 +53,7 @@ export class RunHistory {
     this.#generation = this.#earlier.at(-1)?.generation ?? 0
   }
 
-  /** Records the log position at which the previous run ended. Call it once, before other methods. */
+  /** Records the log position at which the previous process run ended. Call it once, before other methods. */
   endPrevious(position: number): void {
     const previous = this.#earlier.at(-1)
     if (previous !== undefined) this.#earlier = this.#earlier.with(-1, { ...previous, position })
@@ -61,8 +61,8 @@ export class RunHistory {
 
   /** Returns whether the files contain everything that another member has seen of this node. */
   includes({ run, generation, position }: RunProgress): boolean {
-    // Run 0 means that the member has seen nothing of this node. The current run cannot have been
-    // rolled back, because its process is still alive.
+    // Run 0 means that the member has seen nothing of this node. The current process run cannot
+    // have been rolled back, because its process is still alive.
     if (run === 0 || run === this.run) return true
     const known = this.#earlier.find((earlier) => earlier.run === run)
     if (known !== undefined) return generation <= known.generation && position <= known.position
@@ -71,11 +71,11 @@ export class RunHistory {
     return this.#earlier.length === runHistoryMax && generation < this.#earlier[0]!.generation
   }
 
-  /** Stores a generation of this run that is higher than all earlier ones, and than `above`. */
+  /** Stores a generation of this process run that is higher than all earlier ones, and than `above`. */
   advance(above: number, done: Done): void {
     const generation = Math.max(this.#generation, above) + 1
     this.#generation = generation
-    // The position is a placeholder, which the next run replaces in `endPrevious`.
+    // The position is a placeholder, which the next process run replaces in `endPrevious`.
     const runs = [...this.#earlier, { run: this.run, generation, position: 0 }]
     const value = runsCodec.encode(runs.slice(-runHistoryMax))
     this.#catalog.commit([{ op: 'put', key: rowKey, value }], (error) => {

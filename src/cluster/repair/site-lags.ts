@@ -31,13 +31,13 @@ export type SiteLagsOptions = {
   readonly hints: Pick<HintStore, 'oldestMs'>
   readonly tracker: Pick<RepairTracker, 'dirtyPairs' | 'lacksSinceMs' | 'markDirty'>
   readonly replicaManager: Pick<ReplicaManager, 'held' | 'hasScanned' | 'isTouched'>
-  /** Whether this node was a member in an earlier run. */
+  /** Whether this node was a member in an earlier process run. */
   readonly hasRestarted: boolean
 }
 
 export class SiteLags {
   readonly #options: SiteLagsOptions
-  /** When this process started. Undefined once the partitions with data of earlier runs are marked. */
+  /** When this process started. Undefined once the partitions with data of earlier process runs are marked. */
   #startedMs: number | undefined
   /** The members that were alive at the last tick. */
   readonly #reached = new Set<string>()

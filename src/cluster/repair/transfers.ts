@@ -147,7 +147,7 @@ export class Transfers {
   readonly #options: TransfersOptions
   readonly #call: ReplicaCall
   readonly #transfers = new Map<number, Transfer>()
-  /** Transfers that the previous run saved, until this run continues them. */
+  /** Transfers that the previous process run saved, until this process run continues them. */
   readonly #stored: Map<number, StoredTransfer>
   /** The replica that last left a request without a response. */
   #avoided = { node: '', untilMs: 0 }
@@ -509,7 +509,7 @@ export class Transfers {
     const value = transfersCodec.encode([...this.#transfers.values()])
     const edit: CatalogEdit =
       this.#transfers.size === 0 ? { op: 'delete', key: rowKey } : { op: 'put', key: rowKey, value }
-    // If this commit is lost, the next run fetches some chunks again.
+    // If this commit is lost, the next process run fetches some chunks again.
     this.#options.catalog.commit([edit], () => {
       this.#isSaving = false
     })

@@ -8,7 +8,7 @@
  */
 import type { Outcome, SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
-import type { Span } from '../../engine/storage/span.ts'
+import type { ByteRange } from '../../engine/storage/byte-range.ts'
 import { countOf, hasPosition, maskOf, nodesIn } from '../masks.ts'
 import { acksOfLevel, eachLevel, meetsLevel, nodesOf } from '../quorum.ts'
 import { encodeReceipt, receiptNodes } from '../receipts.ts'
@@ -80,7 +80,7 @@ export class ReplicaPlan {
   readonly relayed: readonly SiteReplicas[]
   /** All positions in the order in which to ask them: this node, then the readers, the nearest first. */
   readonly order: readonly number[]
-  readonly #receipts = new Map<number, Span>()
+  readonly #receipts = new Map<number, ByteRange>()
 
   constructor(replicaMap: ReplicaMap, self: string, scope: PlanScope, { nodes, writers, readers }: Placed) {
     const siteOf = (node: string): string => replicaMap.siteOf(node)
@@ -126,7 +126,7 @@ export class ReplicaPlan {
   }
 
   /** Returns the receipt for the acks of replicas, out of the replicas in `of`. */
-  receiptOf(of: number, acks: number, durable: number, isDegraded: boolean, repaired = 0): Span {
+  receiptOf(of: number, acks: number, durable: number, isDegraded: boolean, repaired = 0): ByteRange {
     // The cache key packs all arguments into one number. It is a small integer, which needs no
     // allocation, if all acks are durable. It has 20 bits for `acks`, so a receipt with higher
     // positions is not cached.

@@ -33,7 +33,7 @@ export type ReplicaServerOptions = {
   readonly repairFirst: (partition: number) => void
   /** Whether a transfer is filling the partition on this node. */
   readonly isCopying: (partition: number) => boolean
-  /** Returns how many times this node dropped or resynced a partition in this run. */
+  /** Returns how many times this node dropped or resynced a partition in this process run. */
   readonly resetsOf: (partition: number) => number
   /** See `AttestResponse`. */
   readonly handedOverEpoch: () => number

@@ -15,10 +15,10 @@ import { type Dots, KeyRecord } from '../../engine/frames/key-record.ts'
 import { handlerOf } from '../../engine/frames/operation.ts'
 import { type Handler, RequestFlag, RequestFrame } from '../../engine/frames/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.ts'
+import { ByteRange } from '../../engine/storage/byte-range.ts'
 import { ReadResult } from '../../engine/storage/memory/memtable-reader.ts'
 import type { Allocate } from '../../engine/storage/record.ts'
 import type { KeyReader } from '../../engine/storage/shard-reader.ts'
-import { Span } from '../../engine/storage/span.ts'
 import { blockBufferBytes, type LoadedBlock, noBlocks } from '../../engine/storage/tables/reads/loaded-blocks.ts'
 import { DigestSum } from '../../model/versions/digest.ts'
 import { boundsAgree, DotBounds } from '../../model/versions/dot-bounds.ts'
@@ -91,7 +91,7 @@ export class ThreadReads {
   readonly bounds = new DotBounds()
   /** Reads with `byDots` that had to confirm a key in a table: by its dots, or by reading the table. */
   readonly confirmations = { dots: 0, table: 0 }
-  readonly #theirs = new Span()
+  readonly #theirs = new ByteRange()
   readonly #shards: ShardAccess
   readonly #calls: Calls
   readonly #hash: KeyHash

@@ -43,7 +43,7 @@ export const timeRowKey = 'time'
 const firstGeneration: ClockGeneration = { sinceMs: 0, jumpMs: 0, offsets: [] }
 const toleranceMs = ClusterLimits.clockOffsetMsMax
 const saveIntervalMs = 10_000
-/** Maximum time for which the previous run may have continued after it last saved the time. */
+/** Maximum time for which the previous process run may have continued after it last saved the time. */
 const unsavedMsMax = saveIntervalMs + 1000
 /** How long the status shows that the time was changed. */
 const noticeMs = 600_000
@@ -62,7 +62,7 @@ export class TimeAgreement {
   readonly #catalog: Catalog
   readonly #logger: Logger
   #generation = firstGeneration
-  /** The last saved time of the previous run, minus the monotonic time at the start of this one. */
+  /** The last saved time of the previous process run, minus the monotonic time at the start of this one. */
   #floorOffsetMs = Number.NEGATIVE_INFINITY
   #nextSaveMs = 0
   #savesPending = 0
@@ -106,7 +106,7 @@ export class TimeAgreement {
     return { generation: this.#generation, isConfirmed, storeMs: steadyMs, deviationMs, floorMs: this.#floorMs }
   }
 
-  /** Forgets the time of earlier runs. A joining node must not bring its own generation into the cluster. */
+  /** Forgets the time of earlier process runs. A joining node must not bring its own generation into the cluster. */
   reset(): void {
     this.#generation = firstGeneration
     this.#floorOffsetMs = Number.NEGATIVE_INFINITY
@@ -125,7 +125,7 @@ export class TimeAgreement {
     if (this.#savesPending === 0 && clock.monotonicMs() >= this.#nextSaveMs) this.save()
   }
 
-  /** Stores the time for the next run. `tick` repeats a save that has failed. */
+  /** Stores the time for the next process run. `tick` repeats a save that has failed. */
   save(done?: () => void): void {
     if (!this.clock.isConfirmed) return done?.()
     this.#nextSaveMs = this.clock.monotonicMs() + saveIntervalMs
@@ -155,8 +155,8 @@ export class TimeAgreement {
       else this.#start(withOwn(peers), quorum, isFinal)
     }
     if (!clock.isConfirmed) return
-    // Saves can fail, as on a full disk. Then only the horizon shows which time the previous run
-    // reached.
+    // Saves can fail, as on a full disk. Then only the horizon shows which time the previous
+    // process run reached.
     const behindMs = clock.horizonMs - clock.steadyMs
     if (behindMs > toleranceMs) {
       clock.shift(behindMs)
@@ -217,8 +217,9 @@ export class TimeAgreement {
     const wasSetBack = hasMajority && most < floorMs - toleranceMs
     clock.shift(wasSetBack ? floorMs + unsavedMsMax : Math.max(machinesMs, floorMs))
     clock.isConfirmed = hasMajority && (isFinal || isNear(most, earliest))
-    // An isolated member may still have the time of the previous run. Within one generation, this
-    // node could take the difference for its own error, and move the store time back.
+    // An isolated member may still have the time of the previous process run. Within one
+    // generation, this node could take the difference for its own error, and move the store time
+    // back.
     if (clock.isConfirmed && quorum > 1 && reachedMs > 0) this.#beginGeneration(0, 0)
   }
 

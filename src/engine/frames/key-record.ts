@@ -16,10 +16,10 @@ import {
   type Version,
   type VersionSet,
 } from '../../model/versions/version-set.ts'
+import { ByteRange } from '../storage/byte-range.ts'
 import { decodeSet, emptyRecord, encodeSet } from '../storage/portable-record.ts'
 import { type DecodedValues, decodeRecord } from '../storage/record.ts'
 import { RecordCursor } from '../storage/record-cursor.ts'
-import { Span } from '../storage/span.ts'
 import type { ResponseFrame } from './response-frame.ts'
 
 /** Decodes a portable record that a replica sent, or returns INTERNAL. */
@@ -48,7 +48,7 @@ export class KeyRecord {
   /** Resolves the actors of `set`. */
   actors: ActorTable
   readonly #registry: ActorRegistry
-  readonly #span = new Span()
+  readonly #range = new ByteRange()
 
   constructor(registry = new ActorRegistry()) {
     this.actors = this.#registry = registry
@@ -84,7 +84,7 @@ export class KeyRecord {
 
   /** Loads the portable record in the body of a response. Returns INTERNAL if it is malformed. */
   loadBody(result: ResponseFrame): SunwiseError | undefined {
-    const { u8, i32, start, length } = result.bodyIn(this.#span)
+    const { u8, i32, start, length } = result.bodyIn(this.#range)
     this.actors = this.#registry
     this.set = undefined
     if (this.cursor.loadPortable(u8, i32, start, length)) return undefined

@@ -37,7 +37,7 @@ import type { SunwiseError } from '../../base/errors.ts'
 import type { FrameTarget } from '../../env.ts'
 import { partitionOfSlot, slotOfKey } from '../../model/slots.ts'
 import type { EncodedBounds } from '../../model/versions/dot-bounds.ts'
-import type { Span } from '../storage/span.ts'
+import type { ByteRange } from '../storage/byte-range.ts'
 import { Frame, FrameKind } from './frame.ts'
 import type { ResponseFrame } from './response-frame.ts'
 
@@ -391,9 +391,9 @@ export class RequestFrame extends Frame {
     return this.i32[(this.bodyStart >>> 2) + 1]!
   }
 
-  /** Copies `span` into a body of the same size. */
-  fillBody(span: Span): this {
-    span.copyTo(this.i32, this.bodyStart >>> 2)
+  /** Copies `range` into a body of the same size. */
+  fillBody(range: ByteRange): this {
+    range.copyTo(this.i32, this.bodyStart >>> 2)
     return this
   }
 
@@ -439,10 +439,10 @@ export class RequestFrame extends Frame {
     for (let at = 0; at < target.length; at++) u8[bodyStart + record.length + at] = target.charCodeAt(at)
   }
 
-  /** Points `span` at the body. */
-  bodyIn(span: Span): Span {
-    span.set(this.u8, this.i32, this.bodyStart, this.bodyBytes)
-    return span
+  /** Points `range` at the body. */
+  bodyIn(range: ByteRange): ByteRange {
+    range.set(this.u8, this.i32, this.bodyStart, this.bodyBytes)
+    return range
   }
 
   /** Read: appends dot bounds to the digest of a request that owns its buffer. */
@@ -452,10 +452,10 @@ export class RequestFrame extends Frame {
     this.#setBodyBytes(digestBytes + length)
   }
 
-  /** Read: points `span` at the dot bounds. */
-  boundsIn(span: Span): Span {
-    span.set(this.u8, this.i32, this.bodyStart + digestBytes, Math.max(0, this.bodyBytes - digestBytes))
-    return span
+  /** Read: points `range` at the dot bounds. */
+  boundsIn(range: ByteRange): ByteRange {
+    range.set(this.u8, this.i32, this.bodyStart + digestBytes, Math.max(0, this.bodyBytes - digestBytes))
+    return range
   }
 
   /** Copies another request into a buffer that this frame owns. */

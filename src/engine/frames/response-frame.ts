@@ -17,7 +17,7 @@ import { type ErrorCode, ErrorTable, messageOf, type Outcome, SunwiseError } fro
 import { tryParseJson } from '../../base/json.ts'
 import type { FrameTarget } from '../../env.ts'
 import type { EncodedBounds } from '../../model/versions/dot-bounds.ts'
-import type { Span } from '../storage/span.ts'
+import type { ByteRange } from '../storage/byte-range.ts'
 import { Frame, FrameKind } from './frame.ts'
 
 export const responseHeaderBytes = 36
@@ -178,7 +178,7 @@ export class ResponseFrame extends Frame {
   }
 
   /** Sets the receipt of a response that owns its buffer. */
-  setReceipt({ i32, start, length }: Pick<Span, 'i32' | 'start' | 'length'>): this {
+  setReceipt({ i32, start, length }: Pick<ByteRange, 'i32' | 'start' | 'length'>): this {
     const end = this.receiptStart
     copyWords(i32, start >>> 2, this.allocate(end + length, end).i32, end >>> 2, pad4(length) >>> 2)
     this.i32[3] = length
@@ -190,9 +190,9 @@ export class ResponseFrame extends Frame {
     return this.setReceipt(bounds)
   }
 
-  /** Points `span` at the dot bounds. */
-  boundsIn(span: Span): Span {
-    return this.receiptIn(span)
+  /** Points `range` at the dot bounds. */
+  boundsIn(range: ByteRange): ByteRange {
+    return this.receiptIn(range)
   }
 
   get bodyEnd(): number {
@@ -208,9 +208,9 @@ export class ResponseFrame extends Frame {
     return this.i32[(this.bodyStart >>> 2) + 1]!
   }
 
-  /** Copies `span` into a body of the same size. */
-  fillBody(span: Span): this {
-    span.copyTo(this.i32, this.bodyStart >>> 2)
+  /** Copies `range` into a body of the same size. */
+  fillBody(range: ByteRange): this {
+    range.copyTo(this.i32, this.bodyStart >>> 2)
     return this
   }
 
@@ -232,16 +232,16 @@ export class ResponseFrame extends Frame {
     for (let at = 0; at < bodyBytes; at++) into[at] = u8[bodyStart + at]!
   }
 
-  /** Points `span` at the body. */
-  bodyIn(span: Span): Span {
-    span.set(this.u8, this.i32, this.bodyStart, this.bodyBytes)
-    return span
+  /** Points `range` at the body. */
+  bodyIn(range: ByteRange): ByteRange {
+    range.set(this.u8, this.i32, this.bodyStart, this.bodyBytes)
+    return range
   }
 
-  /** Points `span` at the receipt. */
-  receiptIn(span: Span): Span {
-    span.set(this.u8, this.i32, this.receiptStart, pad4(this.receiptBytes))
-    return span
+  /** Points `range` at the receipt. */
+  receiptIn(range: ByteRange): ByteRange {
+    range.set(this.u8, this.i32, this.receiptStart, pad4(this.receiptBytes))
+    return range
   }
 
   /** Copies another response into a buffer that this frame owns. */

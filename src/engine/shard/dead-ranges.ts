@@ -76,7 +76,7 @@ export class DeadRanges {
         high = greaterKey(high, other.high)
       } else others.push(other)
     }
-    const tables = this.#store.tables.rowsOf(partition)
+    const tables = this.#store.tables.stackOf(partition)
     this.#keep(partition, [{ bucketId, isMerged, nowMs, low, high, isReverse: false, tables, usedMs }, ...others])
   }
 
@@ -98,7 +98,7 @@ export class DeadRanges {
 
   #holdsFor(partition: number, range: DeadRange, { bucketId, isMerged, nowMs }: KeySearch): boolean {
     const isAlike = range.bucketId === bucketId && range.isMerged === isMerged
-    return isAlike && range.nowMs <= nowMs && range.tables === this.#store.tables.rowsOf(partition)
+    return isAlike && range.nowMs <= nowMs && range.tables === this.#store.tables.stackOf(partition)
   }
 
   #keep(partition: number, ranges: readonly DeadRange[]): void {

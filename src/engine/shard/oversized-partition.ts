@@ -83,11 +83,11 @@ export class PartitionSizeCheck {
     const { reads, snapshot } = this.#store.tables
     const metas = new Map(reads.metas())
     const sizes = new Map<number, PartitionSize>()
-    for (const row of snapshot.rows) {
-      const meta = metas.get(row.tableId)
+    for (const entry of snapshot.entries) {
+      const meta = metas.get(entry.tableId)
       // A table that could not be opened has no metadata. The status reports it as damaged instead.
       if (meta === undefined) continue
-      for (const partition of partitionsOf(row)) {
+      for (const partition of partitionsOf(entry)) {
         const [first, end] = [firstBlockOf(meta, 0, partition), firstBlockOf(meta, 0, partition + 1)]
         const size = sizes.get(partition) ?? { bytes: 0, keys: 0 }
         size.bytes += blockOffset(meta, 0, end) - blockOffset(meta, 0, first)
@@ -106,7 +106,7 @@ export class PartitionSizeCheck {
     const metas = new Map(tables.reads.metas())
     const keysByTag = new Map<string, number>()
     let allKeys = 0
-    for (const { tableId, firstPartition, endPartition } of tables.snapshot.rows) {
+    for (const { tableId, firstPartition, endPartition } of tables.snapshot.entries) {
       const meta = metas.get(tableId)
       if (meta === undefined || partition < firstPartition || partition >= endPartition) continue
       for (const bucketId of options.tables.buckets().live) {

@@ -20,7 +20,7 @@ export type PartitionSummary = {
   readonly dotSet: Uint8Array
   /**
    * `highest` is a dot set whose bases are the highest dots that the replica has seen. Unless it
-   * `isComplete`, it may lack those of data from an earlier run or from a transfer.
+   * `isComplete`, it may lack those of data from an earlier process run or from a transfer.
    */
   readonly seen?: { readonly highest: Uint8Array; readonly isComplete: boolean } | undefined
 }

@@ -395,8 +395,8 @@ export class Shard {
   }
 
   /**
-   * Refuses a write because a client or another node knows writes of this run's actor that are
-   * missing here. Their counters must not be used again.
+   * Refuses a write because a client or another node knows writes of this process run's actor that
+   * are missing here. Their counters must not be used again.
    */
   #refuseStale(thread: number, requestId: number): void {
     this.#events.actorIsStale()

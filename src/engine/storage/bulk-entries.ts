@@ -25,7 +25,7 @@ import {
 } from './record.ts'
 
 /** The position of some entries of one partition. */
-export type EntrySpan = { readonly partition: number; readonly start: number; readonly end: number }
+export type EntryRange = { readonly partition: number; readonly start: number; readonly end: number }
 
 /** An entry needs at most this much beside its key, its type and its value. */
 export const bulkEntryOverheadMax = 72
@@ -74,8 +74,8 @@ export function writeBulkEntry(
 }
 
 /** Gives each entry the next dot of its partition's range. A malformed entry stays malformed. */
-export function assignDots(bytes: Uint8Array, spans: readonly EntrySpan[], ranges: readonly DotRange[]): void {
-  const byPartition = Map.groupBy(spans, ({ partition }) => partition)
+export function assignDots(bytes: Uint8Array, entryRanges: readonly EntryRange[], ranges: readonly DotRange[]): void {
+  const byPartition = Map.groupBy(entryRanges, ({ partition }) => partition)
   for (const { partition, low, high, first } of ranges) {
     let counter = first
     for (const { start, end } of byPartition.get(partition) ?? []) {

@@ -12,7 +12,7 @@ import type { LogPosition } from './log/log-group.ts'
 import { listSegments } from './log/log-recovery.ts'
 import type { PartitionRange } from './tables/partition-range.ts'
 import { flushedEdit } from './tables/table-catalog.ts'
-import { rowEdits, TableManifest, type TableRow } from './tables/table-manifest.ts'
+import { type ManifestEntry, rowEdits, TableManifest } from './tables/table-manifest.ts'
 import { encodeStats, statsKey, type TableStats } from './tables/table-stats.ts'
 import type { Tables } from './tables/tables.ts'
 
@@ -37,7 +37,8 @@ export type PinnedShard = {
   readonly segments: readonly PinnedSegment[]
   /** A copy of the log that ends before this position is damaged. */
   readonly syncedEnd: LogPosition
-  readonly rows: readonly TableRow[]
+  /** The entries of the manifest. The control socket sends them under this name. */
+  readonly rows: readonly ManifestEntry[]
   readonly stats: readonly TableStats[]
   readonly flushedThrough: number
 }
@@ -82,8 +83,8 @@ export class FilePin {
     } catch (error) {
       return done(error as SunwiseError, undefined)
     }
-    const { rows, stats, flushedThrough } = tables.snapshot
-    const pinned = { segments, syncedEnd: log.writtenEnd, rows, stats, flushedThrough }
+    const { entries, stats, flushedThrough } = tables.snapshot
+    const pinned = { segments, syncedEnd: log.writtenEnd, rows: entries, stats, flushedThrough }
     store.whenSynced((error) => (error === undefined ? done(undefined, pinned) : done(error, undefined)))
   }
 

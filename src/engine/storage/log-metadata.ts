@@ -54,8 +54,8 @@ export function segmentHead(
   const { segmentBytes } = store.arena
   const { dotSets, dropped } = store.partitions
   actors.definePermanently()
-  // Actors of earlier runs create no more dots. After very many unclean stops, the oldest are left
-  // out.
+  // Actors of earlier process runs create no more dots. After very many unclean stops, the oldest
+  // are left out.
   const actorsKept = Math.floor(counterEntriesMax(segmentBytes) / Limits.partitions)
   const oldestActor = actors.count - Math.max(1, actorsKept)
   const tracked = dotSets.tracked(actors, trackedDotSetsBytesMax(segmentBytes))

@@ -16,6 +16,7 @@ import { addDotDigest, keepFromZero, type MutableDigest } from '../../model/vers
 import { MutationAt } from '../../model/versions/mutation-codec.ts'
 import { noId, type Stamp, stampBytes } from '../../model/versions/stamp.ts'
 import { type ActorTable, metadataHeadBytes, type Seen, type Vector } from '../../model/versions/version-set.ts'
+import { ByteRange } from './byte-range.ts'
 import { actorCountOf, actorIdBytes, isU53, portableBucketId, portableRecordVersion } from './portable-record.ts'
 import {
   encodeHead,
@@ -33,7 +34,6 @@ import {
   valuePadding,
   versionHeaderBytes,
 } from './record.ts'
-import { Span } from './span.ts'
 
 /** A record with a longer vector does not count as a single-version record. */
 const actorsMax = 32
@@ -65,9 +65,9 @@ export class RecordCursor implements ActorTable {
   expiresAtMs = 0
   typeCode = 0
   /** Empty unless the content type is spelled out. */
-  readonly type = new Span()
-  readonly value = new Span()
-  readonly metadata = new Span()
+  readonly type = new ByteRange()
+  readonly value = new ByteRange()
+  readonly metadata = new ByteRange()
 
   /** The actor index that each entry of the vector gets in the record that is being stored. */
   readonly #indices = new Int32Array(actorsMax + 1)

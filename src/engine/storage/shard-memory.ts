@@ -20,7 +20,7 @@ export const ControlWord = {
   viewVersion: 1,
   /**
    * Set to 1 before the shard thread first acknowledges a write that is not on stable storage.
-   * Never reset in this run.
+   * Never reset in this process run.
    */
   mayHoldUnsynced: 2,
   /**

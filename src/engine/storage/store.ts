@@ -62,7 +62,7 @@ export type ShardStoreOptions = MemoryBudgetOptions & {
   readonly logSecret: LogSecret
   readonly hashSeed: HashSeed
   readonly shard: number
-  /** The actor under which this run writes. */
+  /** The actor under which this process run writes. */
   readonly actor: ActorId
   readonly preallocate: boolean
   readonly syncIntervalMs: number
@@ -81,7 +81,7 @@ export type ShardStoreOptions = MemoryBudgetOptions & {
 export type StoreEvents = {
   /** All records with ordinals below `throughOrdinal` are visible, and as durable as requested. */
   readonly published: (throughOrdinal: number) => void
-  /** The records with ordinals from `from` on failed. They will not become visible in this run. */
+  /** The records with ordinals from `from` on failed. They will not become visible in this process run. */
   readonly failed: (from: number, error: SunwiseError) => void
 }
 
@@ -105,7 +105,7 @@ export class ShardStore {
   #log: CommitLog | undefined
   /** Actors that the log names. */
   readonly actors: LogActors
-  /** Index of this run's actor in `actors`. */
+  /** Index of this process run's actor in `actors`. */
   actor = 0
   readonly times = new LoggedTimes()
   /** Staged records with ordinals below this one are in the log. */
@@ -299,11 +299,11 @@ export class ShardStore {
     for (const partition of this.options.resyncList ?? []) this.partitions.ensureResync(partition)
   }
 
-  /** Finds or adds this run's actor, and restores its counters. */
+  /** Finds or adds this process run's actor, and restores its counters. */
   #adoptActor(): void {
     this.actor = this.actors.adopt(this.options.actor)
-    // This run opens a new segment before it writes a record, and the head of that segment defines
-    // all actors. So a new actor needs no control record of its own.
+    // This process run opens a new segment before it writes a record, and the head of that segment
+    // defines all actors. So a new actor needs no control record of its own.
     this.actors.definePermanently()
     this.partitions.dotSets.adopt(this.actor)
   }
@@ -386,7 +386,7 @@ export class ShardStore {
 
   // Assign the dot of the new version.
 
-  /** Returns the counter for the next write of this run's actor in a partition. */
+  /** Returns the counter for the next write of this process run's actor in a partition. */
   nextCounter(partition: number): number {
     return this.partitions.dotSets.nextCounter(partition)
   }

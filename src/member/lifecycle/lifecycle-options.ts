@@ -37,7 +37,7 @@ export type MemberStatus = 'noCluster' | 'waiting' | 'member' | 'removed'
 
 /** What a node remembers of its lifecycle, beside the topology. A write is durable at its callback. */
 export type LifecycleRecord = {
-  /** Whether this run has created the data directory. */
+  /** Whether this process run has created the data directory. */
   readonly isNew: boolean
   /** Whether the node has no data. */
   isEmpty(): boolean

@@ -1,7 +1,7 @@
 /**
  * Prepares the data directory at a start, before any worker runs. Refuses unusable directories,
  * creates what is missing, and reports missing files that should exist. Loads the node's identity,
- * the actor of this run, and its log.
+ * the actor of this process run, and its log.
  */
 import { randomBytes } from 'node:crypto'
 import { statSync } from 'node:fs'
@@ -95,9 +95,9 @@ function directoryIdOf(directory: string): Omit<ActorRow, 'low' | 'high'> {
 }
 
 /**
- * Returns the actor of this run, which is durable before the first write. Keeps the last run's
- * actor, unless some of its writes may be lost. Writes may be lost after a crash with unsynced
- * writes, in a copied directory, or after a salvage. When in doubt, creates a new actor.
+ * Returns the actor of this process run, which is durable before the first write. Keeps the last
+ * process run's actor, unless some of its writes may be lost. Writes may be lost after a crash with
+ * unsynced writes, in a copied directory, or after a salvage. When in doubt, creates a new actor.
  */
 export async function loadActor(
   record: NodeRecord,
@@ -124,8 +124,8 @@ export async function loadActor(
 }
 
 /**
- * Returns the description of the log that this run writes. Redistributes the log if the number of
- * shards or the segment size has changed.
+ * Returns the description of the log that this process run writes. Redistributes the log if the
+ * number of shards or the segment size has changed.
  */
 export async function prepareLog(
   catalog: HostCatalog,

@@ -11,7 +11,7 @@ import { checkWithin } from '../../engine/storage/tables/checks/table-check.ts'
 import { tableIdOf } from '../../engine/storage/tables/format/sstable.ts'
 import { readTableMeta } from '../../engine/storage/tables/format/sstable-meta.ts'
 import { filesOf, journalBytesOf, readPieces } from '../../engine/storage/tables/format/table-journal.ts'
-import type { TableRow } from '../../engine/storage/tables/table-manifest.ts'
+import type { ManifestEntry } from '../../engine/storage/tables/table-manifest.ts'
 import type { TableStats } from '../../engine/storage/tables/table-stats.ts'
 import { HostDisk } from '../../os/disk/disk.ts'
 import { nativeCrc32 } from '../../os/native-codecs.ts'
@@ -60,14 +60,14 @@ export async function checkTables(
   await source.releaseLogs()
   const disk = new HostDisk(source.directory)
   const tables = tablesOf(source.shards)
-  const rows = source.shards.flatMap((shard) => shard.rows)
+  const entries = source.shards.flatMap((shard) => shard.rows)
   const bytesTotal = tables.reduce((sum, { fileBytes }) => sum + fileBytes, 0)
   const findings: string[] = []
   let [records, bytes, files] = [0, 0, 0]
   let checkedMs = performance.now()
   for (const stats of tables) {
     let read = 0
-    const own = rows.filter(({ tableId }) => tableId === stats.tableId)
+    const own = entries.filter(({ tableId }) => tableId === stats.tableId)
     const check = checkOne(disk, stats, own, (portion) => {
       if (signal?.aborted === true) throw new SunwiseError('ABORTED', 'The check was aborted', { outcome: 'none' })
       read += portion
@@ -118,13 +118,13 @@ export async function checkTablesQuickly(directory: string): Promise<{ tables: n
 function checkOne(
   disk: HostDisk,
   stats: TableStats,
-  rows: readonly TableRow[],
+  entries: readonly ManifestEntry[],
   throttle: (bytes: number) => void,
 ): { readonly records: number; readonly findings: readonly string[] } {
   const path = tablePathOf(stats.tableId)
   try {
     const check = checkStoredTable(disk, stats, throttle)
-    const { records, findings } = checkWithin(check, rows)
+    const { records, findings } = checkWithin(check, entries)
     const lines = findings.map(({ detail }) => `${path}: ${detail}`)
     if (check.findings.length === 0 && records !== stats.records) {
       lines.push(`${path}: it has ${records} records, and the catalog says ${stats.records}`)

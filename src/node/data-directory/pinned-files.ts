@@ -106,11 +106,17 @@ async function openOffline(dataDirectory: string): Promise<DirectoryPin> {
     throw noData(dataDirectory, 'no server has finished its first start in it')
   }
   const shards = Array.from({ length: log.shards }, (_, shard) => {
-    const { rows, stats, flushedThrough } = loadTables(catalog, shard, partitionsOf(shard, log.shards))
+    const { manifest, stats, flushedThrough } = loadTables(catalog, shard, partitionsOf(shard, log.shards))
     const segments = offlineSegments(disk, logDirectoryOf(log.generation, shard))
     // After a crash, only the log itself tells how far it was synced.
     const syncedEnd = record.cleanEnds(log.generation)?.[shard] ?? { sequence: 0, bytes: 0 }
-    return { segments, syncedEnd, rows: rows.rows, stats: [...stats.values()], flushedThrough } satisfies PinnedShard
+    return {
+      segments,
+      syncedEnd,
+      rows: manifest.entries,
+      stats: [...stats.values()],
+      flushedThrough,
+    } satisfies PinnedShard
   })
   const source: PinnedFiles = {
     directory: dataDirectory,

@@ -1,6 +1,6 @@
 /**
- * The actor under which this run assigns dots, and the catalog's flag that acknowledged writes may
- * not be on stable storage.
+ * The actor under which this process run assigns dots, and the catalog's flag that acknowledged
+ * writes may not be on stable storage.
  */
 
 import type { ActorId } from '../../model/versions/version-set.ts'

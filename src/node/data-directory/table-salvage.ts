@@ -13,7 +13,7 @@ import { journalBytesOf } from '../../engine/storage/tables/format/table-journal
 import { clip } from '../../engine/storage/tables/partition-range.ts'
 import { loadTables, tableFileName } from '../../engine/storage/tables/table-catalog.ts'
 import { damageEdit } from '../../engine/storage/tables/table-health.ts'
-import { type RowPart, rowEdits } from '../../engine/storage/tables/table-manifest.ts'
+import { type EntryPart, rowEdits } from '../../engine/storage/tables/table-manifest.ts'
 import { statsKey, type TableStats } from '../../engine/storage/tables/table-stats.ts'
 import type { CatalogEdit, Logger } from '../../env.ts'
 import type { HostCatalog } from '../../os/catalog.ts'
@@ -39,22 +39,22 @@ export async function salvageTables(
   const edits: CatalogEdit[] = []
   const named = new Set<string>()
   for (let shard = 0; shard < shards; shard++) {
-    const { rows: before, stats } = loadTables(catalog, shard, partitionsOf(shard, shards))
-    const remove: RowPart[] = []
-    for (const row of before.rows) {
-      const check = checks.get(row.tableId) ?? checkFile(disk, stats.get(row.tableId)!)
-      checks.set(row.tableId, check)
+    const { manifest: before, stats } = loadTables(catalog, shard, partitionsOf(shard, shards))
+    const remove: EntryPart[] = []
+    for (const entry of before.entries) {
+      const check = checks.get(entry.tableId) ?? checkFile(disk, stats.get(entry.tableId)!)
+      checks.set(entry.tableId, check)
       for (const finding of check.findings) {
-        const [part] = clip([row], finding)
+        const [part] = clip([entry], finding)
         if (part === undefined) continue
         remove.push(part)
-        const { records } = stats.get(row.tableId)!
+        const { records } = stats.get(entry.tableId)!
         const all =
           finding.endPartition >= Limits.partitions
             ? `all of its ${records} records`
             : `its records in partition ${part.firstPartition}`
         const lost = `${finding.detail}; ${all} of shard ${shard} are lost`
-        logger.emit('salvage.skipped', { path: tablePathOf(row.tableId), lost })
+        logger.emit('salvage.skipped', { path: tablePathOf(entry.tableId), lost })
       }
     }
     const after = before.apply({ remove, add: [] })

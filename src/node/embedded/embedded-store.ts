@@ -192,7 +192,7 @@ export class EmbeddedStore {
       reads = new MemberReads({ reads, sharedReplicaMap, shards, readerOf })
       const sharedStatus = new SharedStatus(member.status)
       this.#sharedStatus = sharedStatus
-      buckets.isCurrent = () => clock.monotonicMs() < sharedStatus.currentUntilMs
+      buckets.attachMember(sharedStatus, clock)
     }
     const loop = new ThreadLoop(links, bell, () => (links.drain(() => true, iterationMsMax) > 0 ? 'worked' : 'idle'))
     this.#attached = { runtime, router: withJsonCollections(runtime.router), reads, loop }

@@ -74,7 +74,7 @@ export class EventLog implements Logger {
     return this.#node
   }
 
-  /** Sets the name of this node in the log, unless the operator gave it a name for this run. */
+  /** Sets the name of this node in the log, unless the operator gave it a name for this process run. */
   identify(label: string): void {
     this.#node = this.#givenName ?? label
   }

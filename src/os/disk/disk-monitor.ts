@@ -103,7 +103,7 @@ export class DiskMonitor {
     if (this.health.needsProbe && !this.#timers.some(isBlockedOnDisk)) probe()
   }
 
-  /** Returns an upper estimate: the data in memory and in tables, plus the log of this run. */
+  /** Returns an upper estimate: the data in memory and in tables, plus the log of this process run. */
   #dataBytes(): number {
     let kibibytes = 0
     for (const memory of this.#options.memories()) {

@@ -1,6 +1,6 @@
 /**
  * The calls that force data to the disk. The threads of a temporary store skip them, because no
- * later run reads its files.
+ * later process run reads its files.
  */
 import * as fs from 'node:fs'
 import { getEnvironmentData, setEnvironmentData } from 'node:worker_threads'

@@ -5,15 +5,15 @@ import { Keyspace } from '../../model/redis/keyspace.ts'
 import { isError, ok, Refusal, type Reply } from '../../model/redis/reply.ts'
 import { needsStrongBucket } from './available-writes.ts'
 import type { RedisClient } from './client.ts'
+import { type CommandGroup, type DataCall, keyspaceOptionsOf, nothingWatched } from './command-group.ts'
 import { runInSlot } from './data-calls.ts'
-import { type DataCall, type DataRun, keyspaceOptionsOf, nothingWatched } from './data-run.ts'
 import { findBucket } from './databases.ts'
 import { crossSlot } from './errors.ts'
 import { partlyWritten, writeInParts } from './parts.ts'
 import { renameByCopy } from './rename.ts'
 import { commonSlotOf, slotOf } from './slots.ts'
 
-const runOf = (call: DataCall): DataRun => ({ calls: [call], watched: nothingWatched, mayStop: false })
+const groupOf = (call: DataCall): CommandGroup => ({ calls: [call], watched: nothingWatched, mayStop: false })
 
 /** Runs one command, whichever slots its keys have. Rejects with a Refusal or a SunwiseError. */
 export async function runAnywhere(client: RedisClient, call: DataCall): Promise<Reply> {
@@ -26,8 +26,8 @@ export async function runAnywhere(client: RedisClient, call: DataCall): Promise<
   if (command.acrossSlots === 'move') return move(client, call, isInOneSlot)
   if (command.acrossSlots === undefined && !isInOneSlot) return crossSlot
   const { step } = command.keys.range ?? { step: 1 }
-  const fitsOneRun = isInOneSlot && keys.length <= Limits.transactionOperationsMax
-  if (command.acrossSlots === undefined || command.acrossSlots === 'read' || fitsOneRun) return runOne(client, call)
+  const fitsOneGroup = isInOneSlot && keys.length <= Limits.transactionOperationsMax
+  if (command.acrossSlots === undefined || command.acrossSlots === 'read' || fitsOneGroup) return runOne(client, call)
   // An MSET that lacks its last value must fail before any slot is written.
   if ((args.length - 1) % step !== 0) return refusalOfArguments(client, call)
   let sum = 0
@@ -61,7 +61,7 @@ function refusalOfArguments(client: RedisClient, { command, args }: DataCall): R
 
 function runOne(client: RedisClient, call: DataCall): Promise<Reply> {
   return new Promise((resolve) =>
-    runInSlot(client, runOf(call), (replies) => resolve(replies instanceof Refusal ? replies : replies[0]!)),
+    runInSlot(client, groupOf(call), (replies) => resolve(replies instanceof Refusal ? replies : replies[0]!)),
   )
 }
 

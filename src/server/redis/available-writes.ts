@@ -8,13 +8,13 @@ import type { Content } from '../../model/versions/mutation.ts'
 import { settled } from '../../os/settled.ts'
 import type { RedisClient } from './client.ts'
 import {
-  type DataRun,
+  type CommandGroup,
   distinctKeysOf,
   fetchKeys,
   keyspaceOptionsOf,
   nothingWatched,
   type WorkLimit,
-} from './data-run.ts'
+} from './command-group.ts'
 import { writeInParts } from './parts.ts'
 import { expiryOptionsOf, writeOptionsOf } from './store-options.ts'
 
@@ -45,15 +45,15 @@ export const needsStrongBucket = new Refusal(
 export async function writeAvailable(
   client: RedisClient,
   bucket: ResolvedBucket,
-  run: DataRun,
+  group: CommandGroup,
   limit: WorkLimit,
 ): Promise<readonly Reply[]> {
-  if (run.watched.length > 0) throw needsStrongBucket
+  if (group.watched.length > 0) throw needsStrongBucket
   const { router } = client.server.services
-  const contents = await fetchKeys(client, bucket, distinctKeysOf(run.calls), nothingWatched, limit)
+  const contents = await fetchKeys(client, bucket, distinctKeysOf(group.calls), nothingWatched, limit)
   const options = keyspaceOptionsOf(client, limit, (key) => contents.get(key))
   const keyspace = new BlindKeyspace({ ...options, valueBytesMax: bucket.valueBytesMax, ttlMs: bucket.ttlMs })
-  const replies = runCommands(keyspace, run)
+  const replies = runCommands(keyspace, group)
   if (replies.length === 0) return replies
   await writeInParts(client, [...keyspace.changes], ([key, content]) => {
     // The keyspace has already applied the bucket's default time to live.

@@ -29,9 +29,9 @@ import { writeAvailable } from './available-writes.ts'
 import { permissionRefusal } from './calls.ts'
 import type { RedisClient } from './client.ts'
 import {
+  type CommandGroup,
   checksOf,
   contentIn,
-  type DataRun,
   distinctKeysOf,
   fetchKeys,
   isWriteCall,
@@ -39,7 +39,7 @@ import {
   newSeed,
   type Replied,
   type WorkLimit,
-} from './data-run.ts'
+} from './command-group.ts'
 import { ensureBucket, findBucket } from './databases.ts'
 import { notWritten, refusalOf, StoreRefusal } from './errors.ts'
 import { writeMerging } from './merging-writes.ts'
@@ -50,52 +50,52 @@ const noOptions = {}
 const watchCommand = { name: 'watch', role: 'read' } as const
 
 /** Runs commands on keys of one slot, in order and atomically. Calls `done` once, possibly at once. */
-export function runInSlot(client: RedisClient, run: DataRun, done: Replied): void {
+export function runInSlot(client: RedisClient, group: CommandGroup, done: Replied): void {
   // The first attempt has the light work limit. If the full limit is exceeded too, a transaction
   // fails as a whole. In a pipeline only the first command fails, and the caller runs the others
   // again.
-  attempt(client, run, 'light', (replies) => {
-    const isLarge = isLargeRead(run, replies)
-    if (!isLarge && !isTooMuchWork(run, replies)) return done(replies)
-    const running = isLarge ? readLarge(client, run) : runHeavy(client, run)
+  attempt(client, group, 'light', (replies) => {
+    const isLarge = isLargeRead(group, replies)
+    if (!isLarge && !isTooMuchWork(group, replies)) return done(replies)
+    const running = isLarge ? readLarge(client, group) : runHeavy(client, group)
     running.catch(refusalOf).then((result) => {
-      if (!isTooMuchWork(run, result)) done(result)
-      else done(run.mayStop ? [tooMuchWork] : tooMuchWork)
+      if (!isTooMuchWork(group, result)) done(result)
+      else done(group.mayStop ? [tooMuchWork] : tooMuchWork)
     })
   })
 }
 
-const runHeavy = (client: RedisClient, run: DataRun): Promise<readonly Reply[] | Refusal> =>
-  client.server.heavyWork.run(client, () => new Promise((resolve) => attempt(client, run, 'full', resolve)))
+const runHeavy = (client: RedisClient, group: CommandGroup): Promise<readonly Reply[] | Refusal> =>
+  client.server.heavyWork.run(client, () => new Promise((resolve) => attempt(client, group, 'full', resolve)))
 
 /**
  * Say 200 clients each send an MGET of 8 MB, and read their replies more slowly than the store
  * produces them. Most replies would find no memory, and be dropped. So each read first waits until
  * its reply would fit. It waits outside the queue of heavy work, which slow clients must not block.
  */
-function readLarge(client: RedisClient, run: DataRun): Promise<readonly Reply[] | Refusal> {
+function readLarge(client: RedisClient, group: CommandGroup): Promise<readonly Reply[] | Refusal> {
   const { admission } = client.server.services
   const user = client.caller?.name ?? ''
   const fits = (): boolean => admission.admitsResponse(user, BucketLimits.transactionResponseBytesMax)
   return client.server.largeReads.run(user, async () => {
     // If the wait ends in vain, the command still runs, because its reply may be small.
     await admission.responseQueue.reserve(user, fits, waitMsOf(Limits.timeoutMsDefault), client.closed).catch(() => {})
-    return runHeavy(client, run)
+    return runHeavy(client, group)
   })
 }
 
 /** Whether the values were too large for the light attempt to fetch (`fetchKeys`). */
-const isLargeRead = ({ calls }: DataRun, replies: readonly Reply[] | Refusal): boolean =>
+const isLargeRead = ({ calls }: CommandGroup, replies: readonly Reply[] | Refusal): boolean =>
   replies instanceof StoreRefusal && replies.error.code === 'RESPONSE_LIMIT' && !calls.some(isWriteCall)
 
-const isTooMuchWork = ({ calls }: DataRun, replies: readonly Reply[] | Refusal): boolean =>
+const isTooMuchWork = ({ calls }: CommandGroup, replies: readonly Reply[] | Refusal): boolean =>
   !(replies instanceof Refusal) && replies.length === 0 && calls.length > 0
 
 /** Like `runInSlot`, but `done` gets no replies if the commands exceed the limit on work. */
-function attempt(client: RedisClient, run: DataRun, limit: WorkLimit, done: Replied): void {
-  const writeCall = run.calls.find(isWriteCall)
+function attempt(client: RedisClient, group: CommandGroup, limit: WorkLimit, done: Replied): void {
+  const writeCall = group.calls.find(isWriteCall)
   const isWrite = writeCall !== undefined
-  const refusal = permissionRefusal(client, (writeCall ?? run.calls[0])?.command ?? watchCommand)
+  const refusal = permissionRefusal(client, (writeCall ?? group.calls[0])?.command ?? watchCommand)
   if (refusal !== undefined) return done(refusal)
   let bucket: ResolvedBucket | undefined
   try {
@@ -105,24 +105,24 @@ function attempt(client: RedisClient, run: DataRun, limit: WorkLimit, done: Repl
   }
   if (bucket === undefined && isWrite) {
     ensureBucket(client).then(
-      (created) => write(client, created, run, limit, done),
+      (created) => write(client, created, group, limit, done),
       (thrown) => done(refusalOf(thrown instanceof SunwiseError ? notWritten(thrown) : thrown)),
     )
-  } else if (bucket === undefined) done(runReads(client, run, limit, () => undefined))
-  else if (isWrite) write(client, bucket, run, limit, done)
-  else read(client, bucket, run, limit, done)
+  } else if (bucket === undefined) done(runReads(client, group, limit, () => undefined))
+  else if (isWrite) write(client, bucket, group, limit, done)
+  else read(client, bucket, group, limit, done)
 }
 
-function read(client: RedisClient, bucket: ResolvedBucket, run: DataRun, limit: WorkLimit, done: Replied): void {
-  const { calls, watched } = run
+function read(client: RedisClient, bucket: ResolvedBucket, group: CommandGroup, limit: WorkLimit, done: Replied): void {
+  const { calls, watched } = group
   const keys = distinctKeysOf(calls)
   if (keys.length === 1 && watched.length === 0) {
     return client.server.services.router.get(bucket, toBytes(keys[0]!), readOptionsOf(client), (error, response) =>
-      done(response === undefined ? refusalOf(error) : runReads(client, run, limit, () => contentIn(response))),
+      done(response === undefined ? refusalOf(error) : runReads(client, group, limit, () => contentIn(response))),
     )
   }
   fetchKeys(client, bucket, keys, watched, limit, calls[0]?.reserve).then(
-    (contents) => done(runReads(client, run, limit, (key) => contents.get(key))),
+    (contents) => done(runReads(client, group, limit, (key) => contents.get(key))),
     (thrown) => done(refusalOf(thrown)),
   )
 }
@@ -130,21 +130,27 @@ function read(client: RedisClient, bucket: ResolvedBucket, run: DataRun, limit: 
 /** Runs commands on keys that were already fetched. It never throws, because it runs within callbacks of the router. */
 function runReads(
   client: RedisClient,
-  run: DataRun,
+  group: CommandGroup,
   limit: WorkLimit,
   contentOf: KeyspaceOptions['contentOf'],
 ): Reply[] | Refusal {
   try {
-    return runCommands(new Keyspace(keyspaceOptionsOf(client, limit, contentOf)), run)
+    return runCommands(new Keyspace(keyspaceOptionsOf(client, limit, contentOf)), group)
   } catch (thrown) {
     return refusalOf(thrown)
   }
 }
 
-function write(client: RedisClient, bucket: ResolvedBucket, run: DataRun, limit: WorkLimit, done: Replied): void {
-  const { calls, watched, mayStop } = run
+function write(
+  client: RedisClient,
+  bucket: ResolvedBucket,
+  group: CommandGroup,
+  limit: WorkLimit,
+  done: Replied,
+): void {
+  const { calls, watched, mayStop } = group
   if (bucket.consistency !== 'strong') {
-    const writing = (bucket.conflict === 'merge' ? writeMerging : writeAvailable)(client, bucket, run, limit)
+    const writing = (bucket.conflict === 'merge' ? writeMerging : writeAvailable)(client, bucket, group, limit)
     return void writing.then(done, (thrown) => done(refusalOf(thrown)))
   }
   const keys = distinctKeysOf(calls)

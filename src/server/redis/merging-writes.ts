@@ -17,15 +17,15 @@ import type { Content } from '../../model/versions/mutation.ts'
 import { settled } from '../../os/settled.ts'
 import type { RedisClient } from './client.ts'
 import {
+  type CommandGroup,
   type DataCall,
-  type DataRun,
   distinctKeysOf,
   fetchKeys,
   isWriteCall,
   keyspaceOptionsOf,
   nothingWatched,
   type WorkLimit,
-} from './data-run.ts'
+} from './command-group.ts'
 import { refusalOf } from './errors.ts'
 import { dropsTotal, isIfAbsent, MergingKeyspace, needsOneOrder } from './merging-keyspace.ts'
 import { writeInParts } from './parts.ts'
@@ -37,14 +37,14 @@ type Edits = MergingKeyspace['edits']
 export async function writeMerging(
   client: RedisClient,
   bucket: ResolvedBucket,
-  run: DataRun,
+  group: CommandGroup,
   limit: WorkLimit,
 ): Promise<readonly Reply[]> {
-  const { mayStop } = run
-  if (run.watched.length > 0) throw needsOneOrder('WATCH', bucket.name)
-  if (!mayStop && run.calls.length > 1 && run.calls.some(({ command, args }) => isIfAbsent(command, args)))
+  const { mayStop } = group
+  if (group.watched.length > 0) throw needsOneOrder('WATCH', bucket.name)
+  if (!mayStop && group.calls.length > 1 && group.calls.some(({ command, args }) => isIfAbsent(command, args)))
     throw needsOneOrder('A MULTI with SET NX', bucket.name, 'Or send SET NX by itself')
-  const calls = mayStop ? untilReadAfterWrite(run.calls) : run.calls
+  const calls = mayStop ? untilReadAfterWrite(group.calls) : group.calls
   const contents = await fetchKeys(client, bucket, distinctKeysOf(calls), nothingWatched, limit)
   const options = keyspaceOptionsOf(client, limit, (key) => contents.get(key))
   dropExpired(contents, options.nowMs)
@@ -53,7 +53,7 @@ export async function writeMerging(
   if (replies.length === 0) return replies
   const { edits } = keyspace
   const cutAt = cutPositionOf(keyspace, calls.length, mayStop)
-  if (cutAt !== undefined) return writeMerging(client, bucket, firstOf(run, cutAt), limit)
+  if (cutAt !== undefined) return writeMerging(client, bucket, firstOf(group, cutAt), limit)
   if (keyspace.dropsTotalAt !== undefined || (!mayStop && removesReadValue(calls, edits))) throw removesRead(bucket)
   try {
     await writeInParts(client, edits, async ([key, edit]) => {
@@ -61,12 +61,12 @@ export async function writeMerging(
       keyspace.correct(replies, key, totals!)
     })
   } catch (thrown) {
-    return repliesAfterFailure(client, bucket, run, limit, thrown)
+    return repliesAfterFailure(client, bucket, group, limit, thrown)
   }
   return replies
 }
 
-const firstOf = (run: DataRun, count: number): DataRun => ({ ...run, calls: run.calls.slice(0, count) })
+const firstOf = (group: CommandGroup, count: number): CommandGroup => ({ ...group, calls: group.calls.slice(0, count) })
 
 /**
  * Returns the commands of a pipeline before its first read that follows a write.
@@ -170,22 +170,22 @@ function storeEdit(client: RedisClient, bucket: ResolvedBucket, key: string, edi
   return settled((done) => client.server.services.router.mutate(bucket, write, done))
 }
 
-/** Returns the replies of a run whose edits have failed with `thrown`. Throws that if it concerns the whole run. */
+/** Returns the replies of a group whose edits have failed with `thrown`. Throws that if it concerns all commands. */
 function repliesAfterFailure(
   client: RedisClient,
   bucket: ResolvedBucket,
-  run: DataRun,
+  group: CommandGroup,
   limit: WorkLimit,
   thrown: unknown,
 ): readonly Reply[] | Promise<readonly Reply[]> {
   const isRefused = thrown instanceof SunwiseError && thrown.outcome === 'none' && !thrown.retryable
   if (!isRefused) throw thrown
   // Only a SET NX has a precondition, and it has run alone.
-  if (thrown.code === 'PRECONDITION_FAILED') return [run.calls[0]!.command.merging!.ifAbsent!.otherwise]
-  if (!run.mayStop) throw thrown
-  if (run.calls.length === 1) return [refusalOf(thrown)]
+  if (thrown.code === 'PRECONDITION_FAILED') return [group.calls[0]!.command.merging!.ifAbsent!.otherwise]
+  if (!group.mayStop) throw thrown
+  if (group.calls.length === 1) return [refusalOf(thrown)]
   // The store has refused the combined edit, perhaps because of only one command. That must not
   // fail the other commands of a pipeline, so retry the first command by itself. The others run
   // afterwards.
-  return writeMerging(client, bucket, firstOf(run, 1), limit).catch((ofFirst) => [refusalOf(ofFirst)])
+  return writeMerging(client, bucket, firstOf(group, 1), limit).catch((ofFirst) => [refusalOf(ofFirst)])
 }

@@ -7,8 +7,8 @@ import { FrameKind } from '../../../src/engine/frames/frame.ts'
 import { handlerOf } from '../../../src/engine/frames/operation.ts'
 import { RequestFlag, RequestFrame } from '../../../src/engine/frames/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../../src/engine/frames/response-frame.ts'
+import { ByteRange } from '../../../src/engine/storage/byte-range.ts'
 import { emptyRecord } from '../../../src/engine/storage/portable-record.ts'
-import { Span } from '../../../src/engine/storage/span.ts'
 import { ack, CoordinatorFixture, conflict, failure, nodesIn, resultOf } from '../../buckets/coordinator-fixture.ts'
 import { textOf } from '../../support/bytes.ts'
 
@@ -16,7 +16,7 @@ const resyncing = resultOf(ResponseFlag.durable | ResponseFlag.resyncing)
 const receipts = new ReceiptCache()
 
 function describe(result: ResponseFrame): string {
-  const receipt = receipts.of(result.receiptIn(new Span())).receiptFor(ReceiptUse.write, 1)
+  const receipt = receipts.of(result.receiptIn(new ByteRange())).receiptFor(ReceiptUse.write, 1)
   return `${nodesIn(receipt)}${receipt.degraded ? ' degraded' : ''}${receipt.durable ? '' : ' unsynced'}${result.has(ResponseFlag.conflict) ? ' in conflict' : ''}`
 }
 
@@ -35,7 +35,7 @@ class Fixture extends CoordinatorFixture {
     const handler = handlerOf((result) =>
       this.results.push(result instanceof ResponseFrame ? describe(result) : `${result.code} ${result.outcome}`),
     )
-    const record = resultOf(0, emptyRecord).bodyIn(new Span())
+    const record = resultOf(0, emptyRecord).bodyIn(new ByteRange())
     this.#replications.replicate(entry, record, 'a', holderFlags, isChecked ? 1_000_000 : 0, handler, 0)
     return this
   }

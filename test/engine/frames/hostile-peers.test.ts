@@ -13,7 +13,7 @@ import { FrameKind } from '../../../src/engine/frames/frame.ts'
 import { packetHeaderBytes } from '../../../src/engine/frames/packet.ts'
 import { peerFlags, RequestFrame } from '../../../src/engine/frames/request-frame.ts'
 import { ResponseFrame } from '../../../src/engine/frames/response-frame.ts'
-import { Span } from '../../../src/engine/storage/span.ts'
+import { ByteRange } from '../../../src/engine/storage/byte-range.ts'
 import type { Callback, ResolvedBucket } from '../../../src/model/requests.ts'
 import { ClusterSim } from '../../sim/cluster/cluster-sim.ts'
 import { framesIn } from '../../sim/cluster/packets.ts'
@@ -88,7 +88,7 @@ function withBody(frame: RequestFrame | ResponseFrame, body: Uint8Array): Reques
     return entry
   }
   const { kind, id, term, closedMs } = frame
-  const result = new ResponseFrame().createWith(frame.flags, body).setReceipt(frame.receiptIn(new Span()))
+  const result = new ResponseFrame().createWith(frame.flags, body).setReceipt(frame.receiptIn(new ByteRange()))
   return Object.assign(result, { kind, id, term, closedMs })
 }
 

@@ -9,9 +9,9 @@ import { FrameWriter, packetHeaderBytes, ReceivedPacket } from '../../../src/eng
 import { RequestFlag, RequestFrame } from '../../../src/engine/frames/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../../src/engine/frames/response-frame.ts'
 import { summarizeRecord, summarizeSet } from '../../../src/engine/frames/write-summary.ts'
+import { ByteRange } from '../../../src/engine/storage/byte-range.ts'
 import { encodeSet } from '../../../src/engine/storage/portable-record.ts'
 import { RecordCursor } from '../../../src/engine/storage/record-cursor.ts'
-import { Span } from '../../../src/engine/storage/span.ts'
 import { fuzz } from '../../fuzz/fuzzing.ts'
 import { setOf, versionOf } from '../../model/versions/sets.ts'
 import { putOf, writerOf } from '../../model/versions/strong/requests.ts'
@@ -152,7 +152,7 @@ test('ReceivedPacket: returns the header and the frames that were written', () =
   assert.equal(entry.beganMs(0), began)
   assert.equal(packet.timeoutMsOf(entry), 0x33)
   assert.deepEqual([acked.closedMs, acked.term, acked.bootId], [2 ** 40 + 4, 5, 6])
-  assert.deepEqual(new ReceiptCache().of(acked.receiptIn(new Span())).receiptFor(ReceiptUse.read, 1), {
+  assert.deepEqual(new ReceiptCache().of(acked.receiptIn(new ByteRange())).receiptFor(ReceiptUse.read, 1), {
     ...{ acks: 1, replicas: 3, degraded: true, durable: false, epoch: 4, siblings: 1, repaired: 1 },
     nodes: [
       { node: 'n1', isFallback: false, isDurable: true },
@@ -226,7 +226,9 @@ fuzz('a packet of any bytes is refused, or has frames, failures and receipts tha
         if (frame instanceof RequestFrame) assert.ok(packet.timeoutMsOf(frame) > 0)
         else {
           assert.equal(frame.orError() instanceof SunwiseError, frame.kind === FrameKind.failure)
-          const [cached, fresh] = [receipts, new ReceiptCache()].map((cache) => cache.of(frame.receiptIn(new Span())))
+          const [cached, fresh] = [receipts, new ReceiptCache()].map((cache) =>
+            cache.of(frame.receiptIn(new ByteRange())),
+          )
           assert.deepEqual(cached!.receiptFor(ReceiptUse.read, 1), fresh!.receiptFor(ReceiptUse.read, 1))
         }
       }

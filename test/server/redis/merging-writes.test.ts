@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { dataCommands } from '../../../src/model/redis/data-commands.ts'
 import { noEdit } from '../../../src/model/versions/merging/edit.ts'
-import type { DataCall } from '../../../src/server/redis/data-run.ts'
+import type { DataCall } from '../../../src/server/redis/command-group.ts'
 import {
   cutPositionOf,
   dropExpired,

@@ -12,7 +12,7 @@ export type Times = {
   readonly horizonMs: number
   /**
    * A single node takes the ETags of strong keys from its clock (buckets/strong/apply.ts). All
-   * ETags issued so far are before this time, so that the next run can start above them.
+   * ETags issued so far are before this time, so that the next process run can start above them.
    */
   readonly etagsUntilMs: number
 }
@@ -45,9 +45,9 @@ export class LoggedTimes {
   }
 
   /**
-   * Returns the sequence at which the ETags of a run begin, in microseconds. Copies of a directory
-   * have the same times but different actors. So `actorWord` selects a place within the next step,
-   * and the copies do not issue the same ETags for different values.
+   * Returns the sequence at which the ETags of a process run begin, in microseconds. Copies of a
+   * directory have the same times but different actors. So `actorWord` selects a place within the
+   * next step, and the copies do not issue the same ETags for different values.
    */
   firstSequence(actorWord: number): number {
     return 1000 * this.current.etagsUntilMs + ((actorWord >>> 0) % (1000 * stepMs))
@@ -59,7 +59,7 @@ export class LoggedTimes {
     this.current = { ...this.current, etagsUntilMs: (Math.floor(timeMs / stepMs) + 1) * stepMs }
   }
 
-  /** Restores the times of an earlier run, read from the log. */
+  /** Restores the times of an earlier process run, read from the log. */
   replay(times: Times): void {
     this.current = joinTimes(this.current, times)
     this.onLogged()

@@ -1,7 +1,7 @@
 /**
- * Tracks the dots of a shard's partitions: the counters that this run's actor has used, the highest
- * counter of every other actor, and a dot set for each partition with replicas on other nodes
- * (model/versions/dot-set.ts). The dot set says which writes have reached this replica.
+ * Tracks the dots of a shard's partitions: the counters that this process run's actor has used, the
+ * highest counter of every other actor, and a dot set for each partition with replicas on other
+ * nodes (model/versions/dot-set.ts). The dot set says which writes have reached this replica.
  *
  * A partition whose only replica is here has all its writes and needs no dot set. Before the first
  * version from another node arrives, it gets a dot set that covers those writes. From then on, a
@@ -35,9 +35,9 @@ export function raiseCounter(highest: HighestCounters, partition: number, actor:
 }
 
 export class PartitionDotSets {
-  /** This run's actor. -1 before `adopt`. */
+  /** This process run's actor. -1 before `adopt`. */
   #actor = -1
-  /** Highest counter of this run's actor, per partition. */
+  /** Highest counter of this process run's actor, per partition. */
   readonly #counters = new Float64Array(Limits.partitions)
   /** Highest counters of other actors. */
   readonly #others: HighestCounters = new Map()
@@ -51,7 +51,7 @@ export class PartitionDotSets {
   readonly #dotSets: (DotSet | undefined)[] = new Array(Limits.partitions).fill(undefined)
   readonly #versions = new RecordVersions()
 
-  /** Returns the counter for the next write of this run's actor in a partition. */
+  /** Returns the counter for the next write of this process run's actor in a partition. */
   nextCounter(partition: number): number {
     return this.#counters[partition]! + 1
   }
@@ -127,8 +127,8 @@ export class PartitionDotSets {
 
   /**
    * Clears the dot set of a partition that lost unknown data. The dot set lags until other replicas
-   * have restored the data, which is safe. If this run's actor has written to the partition, the
-   * run must switch to a new actor.
+   * have restored the data, which is safe. If this process run's actor has written to the
+   * partition, the run must switch to a new actor.
    */
   reset(partition: number): void {
     assert(this.#dotSets[partition] !== undefined, 'The partition must be tracked')
@@ -142,7 +142,7 @@ export class PartitionDotSets {
     this.#dotSets[partition] = dotSet
   }
 
-  /** Whether the dot set was reset and the run has not switched to a new actor since. */
+  /** Whether the dot set was reset and the process run has not switched to a new actor since. */
   isReset(partition: number): boolean {
     return this.#isReset[partition] === 1
   }
@@ -154,7 +154,7 @@ export class PartitionDotSets {
     this.#trackedCount--
   }
 
-  /** Sets this run's actor, and continues from its counters. */
+  /** Sets this process run's actor, and continues from its counters. */
   adopt(actor: number): void {
     this.#actor = actor
     for (const [partition, counters] of this.#others) {
@@ -166,7 +166,7 @@ export class PartitionDotSets {
     }
   }
 
-  /** Switches the run to a new actor. */
+  /** Switches the process run to a new actor. */
   changeActor(actor: number): void {
     for (let partition = 0; partition < Limits.partitions; partition++) {
       const counter = this.#counters[partition]!
@@ -183,8 +183,8 @@ export class PartitionDotSets {
 
   /** Returns the highest counter of an actor that this shard has seen in a partition. 0: none. */
   highestCounter(partition: number, actor: number): number {
-    // If the files are old, the dot set may have learned later writes of this run's actor from
-    // other nodes.
+    // If the files are old, the dot set may have learned later writes of this process run's actor
+    // from other nodes.
     if (actor === this.#actor) return this.#counters[partition]!
     return Math.max(this.#others.get(partition)?.get(actor) ?? 0, this.#dotSets[partition]?.top(actor) ?? 0)
   }
@@ -225,8 +225,8 @@ export class PartitionDotSets {
   }
 
   #recordDot(partition: number, dotSet: DotSet, actor: number, counter: number): void {
-    // This run's own dots are published in order. A gap between them is a failed write that no
-    // reader saw.
+    // This process run's own dots are published in order. A gap between them is a failed write that
+    // no reader saw.
     if (actor === this.#actor && this.#isReset[partition] === 0) dotSet.raiseBase(actor, counter)
     // The dot set rejects a dot that is far ahead of the others. Keep its counter, because its
     // actor may later request its highest one.

@@ -102,7 +102,7 @@ export class BulkIngest {
     }))
     const tracked = counters.filter(({ partition }) => dotSets.dotSetOf(partition) !== undefined)
     for (const { partition, counter } of counters) dotSets.useCounter(partition, counter)
-    // The counters come first, so that the next run reuses no dot that a dot set covers.
+    // The counters come first, so that the next process run reuses no dot that a dot set covers.
     return (
       this.#writeLog(() => store.logControl(() => encodeCounters(counters))) &&
       (tracked.length === 0 || this.#writeLog(() => tracked.every((each) => this.#coverOwnDots(each))))

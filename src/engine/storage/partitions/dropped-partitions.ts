@@ -7,7 +7,8 @@
  *   synced     the drop is on stable storage. Waits for records that were staged before.
  *   sweeping   removes records from the index in memory, some chunks at a time
  *   swept      waits for a flush that began earlier and may still write some of the records
- *   cutting    only tables have data left. Their rows go, and a compaction keeps any hints (tables.ts).
+ *   cutting    only tables have data left. Their manifest entries go, and a compaction keeps any
+ *              hints (tables.ts).
  *   gone       nothing is left
  *
  * From the first phase on, the partition has no dot set and takes no writes. The head of each log

@@ -116,7 +116,7 @@ export class PartitionTrees {
     this.checker.growStable(partition, joined)
   }
 
-  /** Returns the writes that all replicas of a partition are known to have in this run. */
+  /** Returns the writes that all replicas of a partition are known to have in this process run. */
   stableOf(partition: number): Stable {
     return this.#stable.get(partition) ?? nothingStable
   }
@@ -126,7 +126,10 @@ export class PartitionTrees {
     this.#watchedFromEmpty.add(partition)
   }
 
-  /** Whether all data of a partition has come with a notification in this run, so that the shard has seen its dots. */
+  /**
+   * Whether all data of a partition has come with a notification in this process run, so that the
+   * shard has seen its dots.
+   */
   isWatchedFromEmpty(partition: number): boolean {
     return this.#watchedFromEmpty.has(partition)
   }

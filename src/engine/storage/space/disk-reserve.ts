@@ -60,7 +60,7 @@ export class DiskReserve {
   #hasReported = false
 
   /**
-   * Looks for the reserve of the last run, and reads the free space.
+   * Looks for the reserve of the last process run, and reads the free space.
    * @throws DISK_FAILED if the directory cannot be read
    */
   constructor(options: DiskReserveOptions, nowMs: number) {

@@ -56,7 +56,7 @@ export class DiskSpace {
   #normalSinceMs = Number.NEGATIVE_INFINITY
   #mustRelease = false
 
-  /** `allocatedBytes`: the size of the reserve that the last run left. */
+  /** `allocatedBytes`: the size of the reserve that the last process run left. */
   constructor(reserveBytes: number, slackBytes: number, allocatedBytes: number) {
     assert(reserveBytes > 0, 'The size of the reserve must be positive')
     this.reserveBytes = reserveBytes
@@ -122,7 +122,7 @@ export class DiskSpace {
     this.#backoff.wait(nowMs)
   }
 
-  /** This run cannot have a reserve, for a reason other than lack of space. Only the free bytes decide now. */
+  /** This process run cannot have a reserve, for a reason other than lack of space. Only the free bytes decide now. */
   disableReserve(): void {
     this.onReleased()
     this.#isWithoutReserve = true

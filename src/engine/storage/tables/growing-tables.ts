@@ -29,10 +29,10 @@ import type { PieceStart, Received } from './ingest.ts'
 import type { PartitionRange } from './partition-range.ts'
 import type { ReadTables } from './reads/table-reads.ts'
 import type { SealInput } from './seal.ts'
-import type { TableEdit, TableRow } from './table-manifest.ts'
+import type { ManifestEntry, TableEdit } from './table-manifest.ts'
 import { bucketsCountedMax, type StatsById, type TableStats } from './table-stats.ts'
 
-export type GrowingTablesOptions = Pick<ReadTables, 'rows' | 'open' | 'health'> & {
+export type GrowingTablesOptions = Pick<ReadTables, 'manifest' | 'open' | 'health'> & {
   readonly stats: StatsById
   readonly jobs: Jobs
   readonly bitsPerKey: number
@@ -41,7 +41,7 @@ export type GrowingTablesOptions = Pick<ReadTables, 'rows' | 'open' | 'health'> 
   readonly isReplicated: () => boolean
   readonly isClosed: () => boolean
   readonly report: (error: SunwiseError) => void
-  /** Runs a change of the rows when no other is in progress. */
+  /** Runs a change of the entries when no other is in progress. */
   readonly exclusively: (change: (release: () => void) => void) => void
   /** Commits and publishes an edit. */
   readonly change: (edit: TableEdit, done: Done) => void
@@ -80,8 +80,8 @@ export class GrowingTables {
 
   /** The ranges in which compactions may only use tables newer than a growing one. */
   get busyRanges(): BusyRange[] {
-    const rows = [...this.#tables.values()].flatMap((table) => this.#rowOf(table) ?? [])
-    return rows.map((row) => ({ ...row, newestSequence: row.sequence }))
+    const entries = [...this.#tables.values()].flatMap((table) => this.#entryOf(table) ?? [])
+    return entries.map((entry) => ({ ...entry, newestSequence: entry.sequence }))
   }
 
   /**
@@ -122,23 +122,23 @@ export class GrowingTables {
     if (table !== undefined) table.phase = 'idle'
   }
 
-  /** Commits a piece or a seal. No other change of the rows may be in progress. */
+  /** Commits a piece or a seal. No other change of the entries may be in progress. */
   commit(tableId: string, written: WrittenTable, done: Done): void {
-    const { rows, stats: all, change } = this.#options
+    const { manifest, stats: all, change } = this.#options
     const table = this.#tables.get(tableId)
     if (table === undefined) {
       return done(new SunwiseError('NOT_READY', `Cannot extend table ${tableId}: it is being replaced; try again`))
     }
-    const before = this.#rowOf(table)
+    const before = this.#entryOf(table)
     const whole = before !== undefined && written.isGrowing ? withPiece(all.get(tableId)!, written) : written
     const stats = { ...whole, tableId, retainedTombstones: 0, deadBytes: 0 }
     const { firstPartition, endPartition, fileBytes } = stats
-    const sequence = before?.sequence ?? sequenceOfIngested(rows(), all, table.partition)
+    const sequence = before?.sequence ?? sequenceOfIngested(manifest(), all, table.partition)
     const level = levelOfIngested(fileBytes)
-    const row = before?.level === level ? before : { tableId, firstPartition, endPartition, sequence, level }
+    const entry = before?.level === level ? before : { tableId, firstPartition, endPartition, sequence, level }
     table.phase = 'committing'
     table.isComplete ||= fileBytes > bytesMax.file || journalBytesOf(stats) > bytesMax.journal
-    change({ remove: before === undefined ? [] : [before], add: [{ row, stats }] }, (error) => {
+    change({ remove: before === undefined ? [] : [before], add: [{ entry, stats }] }, (error) => {
       table.phase = 'idle'
       if (error !== undefined || !stats.isGrowing) this.#tables.delete(tableId)
       done(error)
@@ -153,7 +153,7 @@ export class GrowingTables {
   /** Abandons the tables that a compaction needs. False: it must wait, because one is being committed. */
   release({ firstPartition, endPartition }: PartitionRange): boolean {
     const needed = [...this.#tables.values()].filter(
-      (table) => table.partition >= firstPartition && table.partition < endPartition && this.#rowOf(table),
+      (table) => table.partition >= firstPartition && table.partition < endPartition && this.#entryOf(table),
     )
     if (needed.some(({ phase }) => phase === 'committing')) return false
     for (const { tableId } of needed) this.abandon(tableId)
@@ -215,9 +215,9 @@ export class GrowingTables {
   }
 
   /** Returns undefined until the first piece is committed. */
-  #rowOf({ tableId, partition }: Growing): TableRow | undefined {
-    const stack = this.#options.rows().rowsOf(partition)
-    return stack.find((row) => row.tableId === tableId)
+  #entryOf({ tableId, partition }: Growing): ManifestEntry | undefined {
+    const stack = this.#options.manifest().stackOf(partition)
+    return stack.find((entry) => entry.tableId === tableId)
   }
 }
 

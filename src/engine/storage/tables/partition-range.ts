@@ -27,14 +27,14 @@ export function contains(range: PartitionRange, partition: number): boolean {
   return partition >= range.firstPartition && partition < range.endPartition
 }
 
-/** Returns the parts of `rows` inside `range`. Rows that are completely inside stay the same objects. */
-export function clip<Row extends PartitionRange>(rows: readonly Row[], range: PartitionRange): Row[] {
-  const clipped: Row[] = []
-  for (const row of rows) {
-    const firstPartition = Math.max(row.firstPartition, range.firstPartition)
-    const endPartition = Math.min(row.endPartition, range.endPartition)
+/** Returns the parts of `entries` inside `range`. Entries that are completely inside stay the same objects. */
+export function clip<Entry extends PartitionRange>(entries: readonly Entry[], range: PartitionRange): Entry[] {
+  const clipped: Entry[] = []
+  for (const entry of entries) {
+    const firstPartition = Math.max(entry.firstPartition, range.firstPartition)
+    const endPartition = Math.min(entry.endPartition, range.endPartition)
     if (firstPartition >= endPartition) continue
-    clipped.push(isWithin(row, range) ? row : { ...row, firstPartition, endPartition })
+    clipped.push(isWithin(entry, range) ? entry : { ...entry, firstPartition, endPartition })
   }
   return clipped
 }

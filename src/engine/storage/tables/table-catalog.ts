@@ -1,6 +1,7 @@
 /**
  * Reads and writes the tables of a node in its catalog: what a shard loads at its start, what its
- * commits change, and which files no row names. Only the thread that owns the `Catalog` may use it.
+ * commits change, and which files no entry names. Only the thread that owns the `Catalog` may use
+ * it.
  */
 import { u32At, u32Bytes } from '../../../base/bytes.ts'
 import { badRow, SunwiseError } from '../../../base/errors.ts'
@@ -8,32 +9,32 @@ import type { Catalog, CatalogEdit, Disk } from '../../../env.ts'
 import { journalPathOf } from './format/table-journal.ts'
 import { clip, type PartitionRange } from './partition-range.ts'
 import { type Damage, type DamageById, damageEdit, damageKey, damageOf, damagePrefix } from './table-health.ts'
-import { decodeRow, rowEdits, rowKey, rowKeyPrefix, TableManifest, type TableRow } from './table-manifest.ts'
+import { decodeRow, type ManifestEntry, rowEdits, rowKey, rowKeyPrefix, TableManifest } from './table-manifest.ts'
 import { indexBytesOf } from './table-memory.ts'
 import { decodeStats, statsKey, type TableStats } from './table-stats.ts'
 
 /** What the catalog holds for one shard. */
 export type CatalogTables = {
-  readonly rows: TableManifest
+  readonly manifest: TableManifest
   readonly stats: ReadonlyMap<string, TableStats>
   /** Tables hold the content of log segments up to this sequence. */
   readonly flushedThrough: number
   readonly damaged: DamageById
 }
 
-/** Loads rows and stats of a shard that owns the partitions of `range`. @throws CATALOG_CORRUPT, DISK_FAILED */
+/** Loads entries and stats of a shard that owns the partitions of `range`. @throws CATALOG_CORRUPT, DISK_FAILED */
 export function loadTables(catalog: Catalog, shard: number, range: PartitionRange): CatalogTables {
-  const found = rowsOf(catalog, shard)
+  const found = storedEntriesOf(catalog, shard)
   const stats = new Map<string, TableStats>()
   const damaged = new Map<string, readonly Damage[]>()
-  for (const row of found) {
-    if (stats.has(row.tableId)) continue
-    stats.set(row.tableId, statsOf(catalog, row.tableId))
-    const damage = catalog.get(damageKey(shard, row.tableId))
-    if (damage !== undefined) damaged.set(row.tableId, damageOf(damageKey(shard, row.tableId), damage))
+  for (const entry of found) {
+    if (stats.has(entry.tableId)) continue
+    stats.set(entry.tableId, statsOf(catalog, entry.tableId))
+    const damage = catalog.get(damageKey(shard, entry.tableId))
+    if (damage !== undefined) damaged.set(entry.tableId, damageOf(damageKey(shard, entry.tableId), damage))
   }
   return {
-    rows: TableManifest.from(range, found),
+    manifest: TableManifest.from(range, found),
     stats,
     flushedThrough: flushedOf(catalog.get(flushedKey(shard))),
     damaged,
@@ -48,18 +49,18 @@ export function loadTables(catalog: Catalog, shard: number, range: PartitionRang
  * @throws CATALOG_CORRUPT, DISK_FAILED
  */
 export function indexBytesByRange(catalog: Catalog, before: number, ranges: readonly PartitionRange[]): number[] {
-  const rows = Array.from({ length: before }, (_, shard) => rowsOf(catalog, shard)).flat()
+  const entries = Array.from({ length: before }, (_, shard) => storedEntriesOf(catalog, shard)).flat()
   return ranges.map((range) => {
-    const tableIds = new Set(clip(rows, range).map(({ tableId }) => tableId))
+    const tableIds = new Set(clip(entries, range).map(({ tableId }) => tableId))
     return [...tableIds].reduce((sum, tableId) => sum + indexBytesOf(statsOf(catalog, tableId)), 0)
   })
 }
 
-function rowsOf(catalog: Catalog, shard: number): TableRow[] {
+function storedEntriesOf(catalog: Catalog, shard: number): ManifestEntry[] {
   return catalog.scan(rowKeyPrefix(shard)).map(([key, value]) => {
-    const row = decodeRow(key, value)?.row
-    if (row === undefined) throw badRow(key)
-    return row
+    const entry = decodeRow(key, value)?.entry
+    if (entry === undefined) throw badRow(key)
+    return entry
   })
 }
 
@@ -72,9 +73,9 @@ function statsOf(catalog: Catalog, tableId: string): TableStats {
 }
 
 /**
- * Commits rows of one shard. `unnamed` lists the tables that it no longer names. The same commit
+ * Commits entries of one shard. `unnamed` lists the tables that it no longer names. The same commit
  * deletes the stats of those that no shard names, and `done` receives their ids. Allow one call at
- * a time per catalog: otherwise two calls could each rely on a row that the other deletes.
+ * a time per catalog: otherwise two calls could each rely on an entry that the other deletes.
  */
 export function commitTables(
   catalog: Catalog,
@@ -98,14 +99,14 @@ export function commitTables(
 
 /**
  * Returns the edits for a new number of shards, which own the partitions in `after`. Each shard
- * gets the rows of its partitions. The tables do not change. The shards start new logs, so their
+ * gets the entries of its partitions. The tables do not change. The shards start new logs, so their
  * flush positions are cleared.
  *
  * @throws CATALOG_CORRUPT, DISK_FAILED
  */
 export function reshardTables(catalog: Catalog, before: number, after: readonly PartitionRange[]): CatalogEdit[] {
   const edits: CatalogEdit[] = []
-  const rows: TableRow[] = []
+  const entries: ManifestEntry[] = []
   const damaged = new Map<string, Damage[]>()
   for (let shard = 0; shard < before; shard++) {
     edits.push({ op: 'delete', key: flushedKey(shard) })
@@ -114,13 +115,13 @@ export function reshardTables(catalog: Catalog, before: number, after: readonly 
       damaged.set(tableId, [...(damaged.get(tableId) ?? []), ...damageOf(key, value)])
       edits.push({ op: 'delete', key })
     }
-    for (const row of rowsOf(catalog, shard)) {
-      rows.push(row)
-      edits.push({ op: 'delete', key: rowKey(shard, row) })
+    for (const entry of storedEntriesOf(catalog, shard)) {
+      entries.push(entry)
+      edits.push({ op: 'delete', key: rowKey(shard, entry) })
     }
   }
   for (const [shard, range] of after.entries()) {
-    const own = TableManifest.from(range, rows)
+    const own = TableManifest.from(range, entries)
     edits.push(...rowEdits(shard, TableManifest.empty(range), own))
     // Each shard checks again which damage is in its own partitions.
     for (const tableId of own.tableIds()) {
@@ -170,12 +171,12 @@ function flushedKey(shard: number): string {
   return `flushed/${shard}`
 }
 
-/** Returns the edit that writes that row: the sequence of the last flushed segment, u32 little-endian. */
+/** Returns the edit that writes that catalog row: the sequence of the last flushed segment, u32 little-endian. */
 export function flushedEdit(shard: number, through: number): CatalogEdit {
   return { op: 'put', key: flushedKey(shard), value: u32Bytes(through) }
 }
 
-/** Decodes that row. Returns 0 without one. @throws CATALOG_CORRUPT */
+/** Decodes that catalog row. Returns 0 without one. @throws CATALOG_CORRUPT */
 function flushedOf(value: Uint8Array | undefined): number {
   if (value === undefined) return 0
   if (value.length !== 4) {

@@ -189,12 +189,12 @@ export class TableHealth {
   }
 
   /** Returns the ranges in which compactions may only use tables newer than the damaged one. */
-  damagedRanges(rows: TableManifest): BusyRange[] {
+  damagedRanges(manifest: TableManifest): BusyRange[] {
     if (this.#damage.size === 0) return []
-    return rows.rows.flatMap((row) =>
-      clip(this.damageOf(row.tableId), row).map(({ detail: _, ...range }) => ({
+    return manifest.entries.flatMap((entry) =>
+      clip(this.damageOf(entry.tableId), entry).map(({ detail: _, ...range }) => ({
         ...range,
-        newestSequence: row.sequence,
+        newestSequence: entry.sequence,
       })),
     )
   }

@@ -69,9 +69,9 @@ type BucketCount = { readonly bucketId: number; readonly records: number }
 /** Stats of tables by table id. */
 export type StatsById = ReadonlyMap<string, TableStats>
 
-/** Returns the stats of the table that a row names. They must exist. */
-export function statsOf(stats: StatsById, row: { readonly tableId: string }): TableStats {
-  const found = stats.get(row.tableId)
+/** Returns the stats of the table that an entry names. They must exist. */
+export function statsOf(stats: StatsById, entry: { readonly tableId: string }): TableStats {
+  const found = stats.get(entry.tableId)
   assert(found !== undefined, 'Every table with a row must have stats')
   return found
 }
@@ -132,9 +132,9 @@ function bandStart(band: number, bands: number, partitions: number): number {
   return Math.ceil((band * partitions) / bands)
 }
 
-/** Estimates how many bytes of its file belong to a row. */
-export function sizeOfRow(stats: StatsById, row: PartitionRange & { readonly tableId: string }): number {
-  return rangeBytes(statsOf(stats, row), row.firstPartition, row.endPartition)
+/** Estimates how many bytes of its file belong to an entry. */
+export function sizeOfEntry(stats: StatsById, entry: PartitionRange & { readonly tableId: string }): number {
+  return rangeBytes(statsOf(stats, entry), entry.firstPartition, entry.endPartition)
 }
 
 /** Returns the bytes that a table replaces in older ones, per byte of its own records. */

@@ -4,18 +4,18 @@
  * It has no thread: jobs and commits call back.
  *
  *   flush:       job writes a table -> load its meta
- *                -> commit rows, stats and the log's flushed end -> publish
+ *                -> commit entries, stats and the log's flushed end -> publish
  *   ingest:      the same, but the job writes what a transfer has received, and may append it to a
  *                table (growing-tables.ts)
- *   compaction:  job writes tables -> load their metas -> commit rows and stats -> publish
+ *   compaction:  job writes tables -> load their metas -> commit entries and stats -> publish
  *                -> remove old tables
  *
  * This order makes a crash safe at any point. Every table in the catalog is complete and durable.
  * The next start removes files that the catalog does not name. Commits run one at a time, each on
- * the rows that the previous one left.
+ * the entries that the previous one left.
  *
- * A table is removed in steps. First no row of the shard names it. Then no reader can still use it
- * (table-view.ts). Then its file is removed, unless another shard has a row of it.
+ * A table is removed in steps. First no entry of the shard names it. Then no reader can still use
+ * it (table-view.ts). Then its file is removed, unless another shard has an entry of it.
  */
 
 import { assert } from '../../../base/assert.ts'
@@ -51,7 +51,7 @@ import { flushReader, type OpenTable, TableView } from './reads/table-view.ts'
 import { type CatalogTables, flushedEdit } from './table-catalog.ts'
 import { TableFiles, type TableFilesOptions } from './table-files.ts'
 import { type Damage, damageEdit, TableHealth } from './table-health.ts'
-import { rowEdits, type TableEdit, type TableManifest, type TableRow } from './table-manifest.ts'
+import { type ManifestEntry, rowEdits, type TableEdit, type TableManifest } from './table-manifest.ts'
 import { liveIndex } from './table-memory.ts'
 import { encodeStats, statsKey, type TableStats } from './table-stats.ts'
 
@@ -65,7 +65,7 @@ export type TablesOptions = CatalogTables &
     /** Rate at which idle shards check tables for damage. 0 disables these checks. */
     readonly scrubBytesPerSecond: number
     /**
-     * Commits rows of this shard. `unnamed` lists the tables that it no longer names. `done`
+     * Commits entries of this shard. `unnamed` lists the tables that it no longer names. `done`
      * receives those that no shard names any more; the commit has deleted their stats.
      */
     readonly commit: (
@@ -119,7 +119,7 @@ export class Tables {
   readonly #shard: number
 
   // The content of the catalog, as of the last commit. Maps are keyed by table id.
-  #rows: TableManifest
+  #manifest: TableManifest
   readonly #open = new Map<string, OpenTable>()
   readonly #stats = new Map<string, TableStats>()
   /** Tables hold the content of log segments up to this sequence. Recovery does not need those segments. */
@@ -140,15 +140,15 @@ export class Tables {
   readonly schedule: CompactionScheduler
   readonly rewrites: TableRewrites
 
-  /** Row changes that wait for the current one. */
+  /** Manifest changes that wait for the current one. */
   readonly #commits: (() => void)[] = []
   /**
-   * Whether a row change is in progress. The store must not close until it has ended, or it would
-   * not know what the catalog holds.
+   * Whether a manifest change is in progress. The store must not close until it has ended, or it
+   * would not know what the catalog holds.
    */
   isCommitting = false
-  /** While true, no compaction starts, because it might take the rows that are being removed. */
-  #isRemovingRows = false
+  /** While true, no compaction starts, because it might take the entries that are being removed. */
+  #isRemovingEntries = false
   #isClosed = false
   /** The monotonic time of the last tick. The backoff after a failed job counts from it. */
   #tickedMs = 0
@@ -178,7 +178,7 @@ export class Tables {
   constructor(options: TablesOptions, store: TabledStore) {
     this.#options = options
     this.#store = store
-    this.#rows = options.rows
+    this.#manifest = options.manifest
     this.flushedThrough = options.flushedThrough
     for (const [tableId, stats] of options.stats) this.#stats.set(tableId, stats)
     const { codec, reader, readPolicy, damaged, scrubBytesPerSecond, random } = options
@@ -200,7 +200,7 @@ export class Tables {
     })
     this.finder = new TableFinder({ disk, memory: memory.tables, crc32, codec, reader, readPolicy })
     const tables = {
-      rows: () => this.#rows,
+      manifest: () => this.#manifest,
       open: this.#open,
       stats: this.#stats,
       view: this.view,
@@ -260,7 +260,7 @@ export class Tables {
 
   /** Maximum number of tables that a lookup of one key may visit. */
   get runs(): number {
-    return this.#rows.runs
+    return this.#manifest.runs
   }
 
   /** Bytes that compactions have written, including those that are running. */
@@ -274,19 +274,19 @@ export class Tables {
   }
 
   /** Returns the stack of a partition, newest first. */
-  rowsOf(partition: number): readonly TableRow[] {
-    return this.#rows.rowsOf(partition)
+  stackOf(partition: number): readonly ManifestEntry[] {
+    return this.#manifest.stackOf(partition)
   }
 
-  /** This shard's rows and stats in the catalog, as of the last finished commit. */
-  get snapshot(): { rows: readonly TableRow[]; stats: readonly TableStats[]; flushedThrough: number } {
-    const stats = [...this.#rows.tableIds()].map((tableId) => this.#stats.get(tableId)!)
-    return { rows: this.#rows.rows, stats, flushedThrough: this.flushedThrough }
+  /** This shard's entries and stats in the catalog, as of the last finished commit. */
+  get snapshot(): { entries: readonly ManifestEntry[]; stats: readonly TableStats[]; flushedThrough: number } {
+    const stats = [...this.#manifest.tableIds()].map((tableId) => this.#stats.get(tableId)!)
+    return { entries: this.#manifest.entries, stats, flushedThrough: this.flushedThrough }
   }
 
   /** Whether a table of this partition could not be opened, or has lasting read errors. */
   hasUnreadable(partition: number): boolean {
-    return this.#rows.rowsOf(partition).some(({ tableId }) => this.health.isWholly(tableId))
+    return this.#manifest.stackOf(partition).some(({ tableId }) => this.health.isWholly(tableId))
   }
 
   /**
@@ -311,13 +311,13 @@ export class Tables {
    */
   open(): void {
     try {
-      for (const tableId of this.#rows.tableIds()) this.#openOrMarkUnreadable(tableId)
+      for (const tableId of this.#manifest.tableIds()) this.#openOrMarkUnreadable(tableId)
     } catch (error) {
       this.view.closeAll(this.#open.values())
       this.#open.clear()
       throw error
     }
-    this.#debt = debt(this.#rows, this.#stats)
+    this.#debt = debt(this.#manifest, this.#stats)
     this.#publish()
   }
 
@@ -347,7 +347,7 @@ export class Tables {
     return this.view.openGrowing({ path, tableId, journalBytes: journalBytesOf(stats) }, before)
   }
 
-  /** Stops all changes. The results of running jobs are ignored. No row change may be in progress. */
+  /** Stops all changes. The results of running jobs are ignored. No manifest change may be in progress. */
   freeze(): void {
     assert(!this.isCommitting, 'No commit may be running when the tables are frozen')
     this.#isClosed = true
@@ -376,12 +376,12 @@ export class Tables {
       path,
       directory,
       tableId,
-      firstPartition: this.#rows.firstPartition,
-      endPartition: this.#rows.endPartition,
+      firstPartition: this.#manifest.firstPartition,
+      endPartition: this.#manifest.endPartition,
       bitsPerKey: bitsPerKeyYoung,
       actors: actors.ids(),
       buckets: buckets(),
-      dropsTombstones: this.#rows.rows.length === 0,
+      dropsTombstones: this.#manifest.entries.length === 0,
       replicated: partitions.replicated(),
     }
     jobs.run('flush', input, (error, output) => {
@@ -450,16 +450,16 @@ export class Tables {
         done(error)
       }
       if (table?.isGrowing) return this.growing.commit(tableId, table, finish)
-      const add = table === undefined ? [] : [this.#rowOfFlush(tableId, table, deadShare)]
+      const add = table === undefined ? [] : [this.#entryOfFlush(tableId, table, deadShare)]
       this.#commitEdit({ remove: [], add }, [flushedEdit(this.#shard, through)], finish)
     })
   }
 
-  #rowOfFlush(tableId: string, table: WrittenTable, deadShare: number): { row: TableRow; stats: TableStats } {
+  #entryOfFlush(tableId: string, table: WrittenTable, deadShare: number): { entry: ManifestEntry; stats: TableStats } {
     const { firstPartition, endPartition } = table
-    const row = { tableId, sequence: sequenceOfFlush(this.#rows), level: 0, firstPartition, endPartition }
+    const entry = { tableId, sequence: sequenceOfFlush(this.#manifest), level: 0, firstPartition, endPartition }
     const deadBytes = deadBytesOfFlush(table, deadShare, this.#stats)
-    return { row, stats: { ...table, tableId, retainedTombstones: 0, deadBytes } }
+    return { entry, stats: { ...table, tableId, retainedTombstones: 0, deadBytes } }
   }
 
   // Compact.
@@ -471,7 +471,7 @@ export class Tables {
     this.scrubber.tick(monotonicMs)
     this.growing.tick(monotonicMs, this.#debt)
     const mayCompact = this.schedule.update(monotonicMs, diskState)
-    if (this.health.hasSuspects || !mayCompact || this.#isRemovingRows) return
+    if (this.health.hasSuspects || !mayCompact || this.#isRemovingEntries) return
     // Wait until the flushed records have left the index. Otherwise a compaction would find a
     // flushed tombstone in memory and drop its copy from the table. The sweep would then remove the
     // tombstone from memory too, and the delete would be lost.
@@ -488,24 +488,24 @@ export class Tables {
       if (!this.schedule.isIdle) return
       const removable = rewrite.reason === 'drop' ? this.rewrites.removablePartitions() : []
       if (removable.length === 0) this.#compact(rewrite, epochMs, removalMs)
-      else if (!this.isCommitting) this.#removeRows(removable, rewrite)
+      else if (!this.isCommitting) this.#removeEntries(removable, rewrite)
       return
     }
-    const reservedRanges = [...this.health.damagedRanges(this.#rows), ...this.growing.busyRanges]
-    const candidates = { rows: this.#rows, stats: this.#stats, reservedRanges, debt: this.#debt }
+    const reservedRanges = [...this.health.damagedRanges(this.#manifest), ...this.growing.busyRanges]
+    const candidates = { manifest: this.#manifest, stats: this.#stats, reservedRanges, debt: this.#debt }
     const picked = this.schedule.pick(candidates, monotonicMs, removalMs, diskState)
     if (picked !== undefined) this.#compact(picked, epochMs, removalMs)
   }
 
-  /** Removes the rows of dropped partitions in one commit. A failure counts as one of `drop`. */
-  #removeRows(partitions: readonly number[], drop: Compaction): void {
+  /** Removes the entries of dropped partitions in one commit. A failure counts as one of `drop`. */
+  #removeEntries(partitions: readonly number[], drop: Compaction): void {
     const remove = partitions.flatMap((each) =>
-      this.#rows.rowsOf(each).map(({ tableId }) => ({ tableId, firstPartition: each, endPartition: each + 1 })),
+      this.#manifest.stackOf(each).map(({ tableId }) => ({ tableId, firstPartition: each, endPartition: each + 1 })),
     )
-    this.#isRemovingRows = true
+    this.#isRemovingEntries = true
     this.#exclusively((release) =>
       this.#commitEdit({ remove, add: [] }, [], (failure) => {
-        this.#isRemovingRows = false
+        this.#isRemovingEntries = false
         release()
         if (failure !== undefined) return this.#compactionFailed(drop, failure)
         this.damageVersion++
@@ -599,7 +599,7 @@ export class Tables {
         const { firstPartition, endPartition, tombstones } = table
         const estimates = { purgeTimes: purgeTimes[index]!, deadBytes: deadBytes[index]! }
         const stats = { ...table, ...estimates, tableId, retainedTombstones: isLast ? tombstones : 0 }
-        return { row: { tableId, sequence, level, firstPartition, endPartition }, stats }
+        return { entry: { tableId, sequence, level, firstPartition, endPartition }, stats }
       })
       const narrowed = removesDamage ? this.rewrites.leftBehind(compaction) : []
       const edits = narrowed.map(({ tableId, left }) => damageEdit(this.#shard, tableId, left))
@@ -642,9 +642,9 @@ export class Tables {
     this.#options.report(error)
   }
 
-  // Commit a change of rows, and publish it.
+  // Commit a change of entries, and publish it.
 
-  /** Runs row changes one at a time. */
+  /** Runs manifest changes one at a time. */
   #exclusively(change: (release: () => void) => void): void {
     const start = (): void => {
       this.isCommitting = true
@@ -659,7 +659,7 @@ export class Tables {
 
   /** Opens the added tables, commits the edit, and publishes it to readers. Undoes everything on an error. */
   #commitEdit(edit: TableEdit, others: readonly CatalogEdit[], done: Done): void {
-    const before = this.#rows
+    const before = this.#manifest
     const after = before.apply(edit)
     const added = edit.add.map(({ stats }) => stats)
     const opened: OpenTable[] = []
@@ -685,8 +685,8 @@ export class Tables {
     this.#options.commit(edits, unnamed, (error, orphans) => {
       if (error !== undefined) {
         for (const table of opened) this.view.leave(table)
-        // After any other error the catalog may or may not have the rows. Keep the files: the next
-        // start decides.
+        // After any other error the catalog may or may not have the entries. Keep the files: the
+        // next start decides.
         if (error.code === 'DISK_FULL' || error.code === 'OVERLOADED') removeNewFiles()
         return done(error)
       }
@@ -698,7 +698,7 @@ export class Tables {
         this.#stats.set(stats.tableId, stats)
         this.#open.set(stats.tableId, opened[index]!)
       }
-      this.#rows = after
+      this.#manifest = after
       // Both steps visit all tables, which would take longer than writing a piece of a growing table.
       if (after !== before || ordinary.length > 0) {
         this.schedule.changed()
@@ -724,11 +724,11 @@ export class Tables {
     const { bytes, bytesOfRecord } = liveIndex(this.snapshot.stats)
     this.indexBytes = bytes
     this.indexBytesOfRecord = bytesOfRecord
-    const open = (row: TableRow): OpenTable => this.#open.get(row.tableId)!
-    const { firstPartition, endPartition } = this.#rows
+    const open = (entry: ManifestEntry): OpenTable => this.#open.get(entry.tableId)!
+    const { firstPartition, endPartition } = this.#manifest
     this.view.publish(
       (partition) =>
-        partition < firstPartition || partition >= endPartition ? [] : this.#rows.rowsOf(partition).map(open),
+        partition < firstPartition || partition >= endPartition ? [] : this.#manifest.stackOf(partition).map(open),
       this.#open.size,
     )
   }
@@ -756,7 +756,7 @@ export class Tables {
     if (damage.length > 0) this.#reportDamage(idText, damage)
     if (this.health.isWholly(idText)) this.#store.partitions.recordUnreadable()
     this.#exclusively((release) => {
-      // The table may have been removed or salvaged while another row change was in progress.
+      // The table may have been removed or salvaged while another manifest change was in progress.
       const edits = this.#open.has(idText) ? [damageEdit(this.#shard, idText, this.health.damageOf(idText))] : []
       this.#options.commit(edits, [], (error) => {
         release()

@@ -431,7 +431,7 @@ test('Tables: a shard records damage of a shared table only for its own partitio
   const scrub = (): void => {
     run.restart()
     for (const { store } of run.fixture.shards) {
-      const hasRow = [...store.tables.snapshot.rows].some(({ tableId }) => run.paths[0]!.includes(tableId))
+      const hasRow = [...store.tables.snapshot.entries].some(({ tableId }) => run.paths[0]!.includes(tableId))
       assert.ok(hasRow, 'Both shards use the table')
     }
     for (const name of run.values.keys())

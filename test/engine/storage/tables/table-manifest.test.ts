@@ -5,13 +5,13 @@ import { clip } from '../../../../src/engine/storage/tables/partition-range.ts'
 import {
   decodeRow,
   encodeRow,
-  rowBeyond,
+  entryBeyond,
+  type ManifestEntry,
   rowEdits,
   rowKey,
   rowKeyPrefix,
   type TableEdit,
   TableManifest,
-  type TableRow,
 } from '../../../../src/engine/storage/tables/table-manifest.ts'
 import {
   bandCountOf,
@@ -27,18 +27,24 @@ import { hex, toHex } from '../../../support/bytes.ts'
 import { hasCode } from '../../../support/errors.ts'
 import { fc } from '../../../support/property.ts'
 import { scale } from '../../../tier.ts'
-import { tablesWithoutRows } from './tables-without-rows.ts'
+import { tablesWithoutEntries } from './tables-without-entries.ts'
 
 const idOf = (name: number): string => name.toString(16).padStart(16, '0')
 const shardRange = { firstPartition: 0, endPartition: 8 }
 
-/** A row of table `name` over [firstPartition, endPartition). */
-function rowOf(name: number, sequence: number, firstPartition: number, endPartition: number, level = 0): TableRow {
+/** An entry of table `name` over [firstPartition, endPartition). */
+function entryOf(
+  name: number,
+  sequence: number,
+  firstPartition: number,
+  endPartition: number,
+  level = 0,
+): ManifestEntry {
   return { tableId: idOf(name), sequence, level, firstPartition, endPartition }
 }
 
-function statsOf(row: TableRow, changes: Partial<TableStats> = {}): TableStats {
-  const { tableId, firstPartition, endPartition } = row
+function statsOf(entry: ManifestEntry, changes: Partial<TableStats> = {}): TableStats {
+  const { tableId, firstPartition, endPartition } = entry
   const bands = bandCountOf(endPartition - firstPartition)
   return {
     tableId,
@@ -57,37 +63,37 @@ function statsOf(row: TableRow, changes: Partial<TableStats> = {}): TableStats {
   }
 }
 
-const added = (row: TableRow, changes?: Partial<TableStats>): TableEdit['add'][number] => ({
-  row,
-  stats: statsOf(row, changes),
+const added = (entry: ManifestEntry, changes?: Partial<TableStats>): TableEdit['add'][number] => ({
+  entry,
+  stats: statsOf(entry, changes),
 })
-const flushOf = (row: TableRow): TableEdit => ({ remove: [], add: [added(row)] })
+const flushOf = (entry: ManifestEntry): TableEdit => ({ remove: [], add: [added(entry)] })
 /** Returns the table names of a partition, newest first. */
-const names = (rows: TableManifest, partition: number): number[] =>
-  rows.rowsOf(partition).map((row) => Number.parseInt(row.tableId, 16))
+const names = (manifest: TableManifest, partition: number): number[] =>
+  manifest.stackOf(partition).map((entry) => Number.parseInt(entry.tableId, 16))
 
-/** The rows of three flushes over all eight partitions. */
+/** The entries of three flushes over all eight partitions. */
 function threeFlushes(): TableManifest {
-  let rows = TableManifest.empty(shardRange)
-  for (const name of [1, 2, 3]) rows = rows.apply(flushOf(rowOf(name, name, 0, 8)))
-  return rows
+  let manifest = TableManifest.empty(shardRange)
+  for (const name of [1, 2, 3]) manifest = manifest.apply(flushOf(entryOf(name, name, 0, 8)))
+  return manifest
 }
 
 test('TableManifest: a flush adds the newest row to its partitions and leaves older snapshots as is', () => {
   const empty = TableManifest.empty(shardRange)
-  const one = empty.apply(flushOf(rowOf(1, 1, 0, 8)))
-  const two = one.apply(flushOf(rowOf(2, 2, 3, 5)))
+  const one = empty.apply(flushOf(entryOf(1, 1, 0, 8)))
+  const two = one.apply(flushOf(entryOf(2, 2, 3, 5)))
   assert.deepEqual([names(two, 2), names(two, 3), names(two, 4), names(two, 5)], [[1], [2, 1], [2, 1], [1]])
   assert.deepEqual([empty.runs, one.runs, two.runs], [0, 1, 2])
   assert.deepEqual([empty.newestSequence, two.newestSequence], [0, 2])
-  assert.equal(two.rowsOf(3), two.rowsOf(4), 'Neighbours with the same rows share one array')
+  assert.equal(two.stackOf(3), two.stackOf(4), 'Neighbours with the same rows share one array')
   assert.deepEqual([...two.tableIds()], [idOf(1), idOf(2)])
 })
 
 test('TableManifest: a compaction replaces only its partition range and keeps the rest of its inputs', () => {
   const before = threeFlushes()
-  const output = rowOf(9, 2, 3, 5, 1)
-  const inputs = clip([rowOf(2, 2, 0, 8), rowOf(1, 1, 0, 8)], { firstPartition: 3, endPartition: 5 })
+  const output = entryOf(9, 2, 3, 5, 1)
+  const inputs = clip([entryOf(2, 2, 0, 8), entryOf(1, 1, 0, 8)], { firstPartition: 3, endPartition: 5 })
   const after = before.apply({ remove: inputs, add: [added(output)] })
   assert.deepEqual(
     [names(after, 2), names(after, 3), names(after, 4), names(after, 5)],
@@ -99,12 +105,12 @@ test('TableManifest: a compaction replaces only its partition range and keeps th
     ],
   )
   assert.deepEqual(
-    after.rows.filter((row) => row.tableId === idOf(1)),
-    [rowOf(1, 1, 0, 3), rowOf(1, 1, 5, 8)],
+    after.entries.filter((entry) => entry.tableId === idOf(1)),
+    [entryOf(1, 1, 0, 3), entryOf(1, 1, 5, 8)],
   )
-  assert.deepEqual(tablesWithoutRows([idOf(1), idOf(4)], [after]), [idOf(4)])
+  assert.deepEqual(tablesWithoutEntries([idOf(1), idOf(4)], [after]), [idOf(4)])
   // Removes the other two parts of table 1 in one edit without an output.
-  const emptied = after.apply({ remove: [rowOf(1, 1, 0, 3), rowOf(1, 1, 5, 8)], add: [] })
+  const emptied = after.apply({ remove: [entryOf(1, 1, 0, 3), entryOf(1, 1, 5, 8)], add: [] })
   assert.deepEqual(
     [names(emptied, 0), names(emptied, 4)],
     [
@@ -112,97 +118,100 @@ test('TableManifest: a compaction replaces only its partition range and keeps th
       [3, 9],
     ],
   )
-  assert.deepEqual(tablesWithoutRows([idOf(1), idOf(2)], [emptied, TableManifest.empty(shardRange)]), [idOf(1)])
+  assert.deepEqual(tablesWithoutEntries([idOf(1), idOf(2)], [emptied, TableManifest.empty(shardRange)]), [idOf(1)])
 })
 
 test('TableManifest: rejects edits that break the age order or name missing rows', () => {
-  const rows = threeFlushes()
+  const manifest = threeFlushes()
   const cases: [string, TableEdit, RegExp][] = [
-    ['a flush below another', flushOf(rowOf(9, 2, 0, 8)), /out of sequence with table/],
+    ['a flush below another', flushOf(entryOf(9, 2, 0, 8)), /out of sequence with table/],
     [
       'a compaction around a row that stays',
-      { remove: [rowOf(1, 1, 0, 8), rowOf(3, 3, 0, 8)], add: [added(rowOf(9, 3, 0, 8))] },
+      { remove: [entryOf(1, 1, 0, 8), entryOf(3, 3, 0, 8)], add: [added(entryOf(9, 3, 0, 8))] },
       /out of sequence with table/,
     ],
     [
       'the same in one partition only',
-      { remove: [rowOf(1, 1, 0, 8), rowOf(3, 3, 0, 8), rowOf(2, 2, 0, 7)], add: [added(rowOf(9, 3, 0, 8))] },
+      { remove: [entryOf(1, 1, 0, 8), entryOf(3, 3, 0, 8), entryOf(2, 2, 0, 7)], add: [added(entryOf(9, 3, 0, 8))] },
       /in partition 7/,
     ],
     [
       'an output older than an input',
-      { remove: [rowOf(2, 2, 0, 8), rowOf(1, 1, 0, 8)], add: [added(rowOf(9, 1, 0, 8))] },
+      { remove: [entryOf(2, 2, 0, 8), entryOf(1, 1, 0, 8)], add: [added(entryOf(9, 1, 0, 8))] },
       /is older than/,
     ],
     [
       'an output newer than what lies above',
-      { remove: [rowOf(2, 2, 0, 8), rowOf(1, 1, 0, 8)], add: [added(rowOf(9, 4, 0, 8))] },
+      { remove: [entryOf(2, 2, 0, 8), entryOf(1, 1, 0, 8)], add: [added(entryOf(9, 4, 0, 8))] },
       /out of sequence with table/,
     ],
     [
       'an output outside of its inputs',
-      { remove: clip([rowOf(3, 3, 0, 8)], { firstPartition: 0, endPartition: 2 }), add: [added(rowOf(9, 3, 0, 3))] },
+      {
+        remove: clip([entryOf(3, 3, 0, 8)], { firstPartition: 0, endPartition: 2 }),
+        add: [added(entryOf(9, 3, 0, 3))],
+      },
       /from which no table was removed/,
     ],
-    ['a part that is not there', { remove: [rowOf(4, 1, 0, 8)], add: [] }, /has no rows/],
-    ['a part twice', { remove: [rowOf(1, 1, 0, 4), rowOf(1, 1, 3, 5)], add: [] }, /has no rows/],
-    ['an empty part', { remove: [rowOf(1, 1, 3, 3)], add: [] }, /covers no partitions/],
+    ['a part that is not there', { remove: [entryOf(4, 1, 0, 8)], add: [] }, /has no rows/],
+    ['a part twice', { remove: [entryOf(1, 1, 0, 4), entryOf(1, 1, 3, 5)], add: [] }, /has no rows/],
+    ['an empty part', { remove: [entryOf(1, 1, 3, 3)], add: [] }, /covers no partitions/],
     [
       'a row outside of its table',
-      { remove: [], add: [{ row: rowOf(9, 9, 0, 8), stats: statsOf(rowOf(9, 9, 0, 7)) }] },
+      { remove: [], add: [{ entry: entryOf(9, 9, 0, 8), stats: statsOf(entryOf(9, 9, 0, 7)) }] },
       /does not match its stats/,
     ],
     [
       'stats of another table',
-      { remove: [], add: [{ row: rowOf(9, 9, 0, 8), stats: statsOf(rowOf(8, 9, 0, 8)) }] },
+      { remove: [], add: [{ entry: entryOf(9, 9, 0, 8), stats: statsOf(entryOf(8, 9, 0, 8)) }] },
       /does not match its stats/,
     ],
-    ['a row of another shard', flushOf(rowOf(9, 9, 0, 9)), /of another shard/],
+    ['a row of another shard', flushOf(entryOf(9, 9, 0, 9)), /of another shard/],
     [
       'two outputs in one place',
-      { remove: [rowOf(3, 3, 0, 8)], add: [added(rowOf(8, 3, 0, 4)), added(rowOf(9, 3, 3, 8))] },
+      { remove: [entryOf(3, 3, 0, 8)], add: [added(entryOf(8, 3, 0, 4)), added(entryOf(9, 3, 3, 8))] },
       /same sequence number in partition 3/,
     ],
-    ['a row that is none', flushOf({ ...rowOf(9, 9, 0, 8), level: 256 }), /its level/],
-    ['stats that are none', { remove: [], add: [added(rowOf(9, 9, 0, 8), { tombstones: 11 })] }, /its tombstones/],
+    ['a row that is none', flushOf({ ...entryOf(9, 9, 0, 8), level: 256 }), /its level/],
+    ['stats that are none', { remove: [], add: [added(entryOf(9, 9, 0, 8), { tombstones: 11 })] }, /its tombstones/],
   ]
   for (const [name, edit, reason] of cases) {
-    assert.match(rows.problemOf(edit) ?? 'no problem', reason, name)
-    assert.throws(() => rows.apply(edit), AssertionError, name)
+    assert.match(manifest.problemOf(edit) ?? 'no problem', reason, name)
+    assert.throws(() => manifest.apply(edit), AssertionError, name)
   }
-  assert.equal(rows.problemOf(flushOf(rowOf(9, 4, 0, 8))), undefined)
+  assert.equal(manifest.problemOf(flushOf(entryOf(9, 4, 0, 8))), undefined)
 })
 
 test('TableManifest: from() keeps only the rows of partitions that the shard still owns', () => {
-  const rows = threeFlushes().apply(flushOf(rowOf(4, 4, 0, 2)))
-  const trimmed = TableManifest.from({ firstPartition: 2, endPartition: 6 }, rows.rows)
-  assert.deepEqual(trimmed.rows, [rowOf(3, 3, 2, 6), rowOf(2, 2, 2, 6), rowOf(1, 1, 2, 6)])
+  const manifest = threeFlushes().apply(flushOf(entryOf(4, 4, 0, 2)))
+  const trimmed = TableManifest.from({ firstPartition: 2, endPartition: 6 }, manifest.entries)
+  assert.deepEqual(trimmed.entries, [entryOf(3, 3, 2, 6), entryOf(2, 2, 2, 6), entryOf(1, 1, 2, 6)])
   assert.deepEqual([trimmed.firstPartition, trimmed.endPartition], [2, 6])
-  assert.deepEqual(tablesWithoutRows(rows.tableIds(), [trimmed]), [idOf(4)])
-  assert.throws(() => trimmed.rowsOf(1), AssertionError)
+  assert.deepEqual(tablesWithoutEntries(manifest.tableIds(), [trimmed]), [idOf(4)])
+  assert.throws(() => trimmed.stackOf(1), AssertionError)
   // A compaction from before the trim no longer finds its inputs.
-  const late = { remove: clip(rows.rows, { firstPartition: 1, endPartition: 3 }), add: [] }
-  assert.equal(rows.problemOf(late), undefined)
+  const late = { remove: clip(manifest.entries, { firstPartition: 1, endPartition: 3 }), add: [] }
+  assert.equal(manifest.problemOf(late), undefined)
   assert.match(trimmed.problemOf(late) ?? '', /has no rows/)
-  // Partitions that the shard gains have no rows yet.
-  assert.deepEqual(names(TableManifest.from(shardRange, trimmed.rows), 0), [])
+  // Partitions that the shard gains have no entries yet.
+  assert.deepEqual(names(TableManifest.from(shardRange, trimmed.entries), 0), [])
 })
 
 test('TableManifest.from() clips rows to the partitions of the shard and rejects contradictory rows', () => {
-  const rows = TableManifest.from({ firstPartition: 2, endPartition: 8 }, [
-    rowOf(1, 1, 0, 3),
-    rowOf(2, 7, 1, 2),
-    rowOf(3, 5, 2, 9),
+  const manifest = TableManifest.from({ firstPartition: 2, endPartition: 8 }, [
+    entryOf(1, 1, 0, 3),
+    entryOf(2, 7, 1, 2),
+    entryOf(3, 5, 2, 9),
   ])
-  assert.deepEqual(rows.rows, [rowOf(3, 5, 2, 8), rowOf(1, 1, 2, 3)])
-  const wrong: [TableRow[], RegExp][] = [
-    [[rowOf(1, 1, 0, 4), rowOf(2, 1, 3, 8)], /same sequence number in partition 3/],
-    [[rowOf(1, 1, 0, 4), rowOf(1, 1, 3, 8)], /same sequence number in partition 3/],
-    [[rowOf(1, 1, 0, 4), rowOf(1, 2, 4, 8)], /two sequence numbers/],
-    [[rowOf(1, 1, 0, 4), rowOf(1, 1, 4, 8, 1)], /two sequence numbers/],
-    [[rowOf(1, 1, 4, 4)], /covers no partitions/],
-    [[{ ...rowOf(1, 1, 0, 4), tableId: 'ABCDEF0123456789' }], /its id/],
-    [[rowOf(1, 2 ** 48, 0, 4)], /its sequence/],
+  assert.deepEqual(manifest.entries, [entryOf(3, 5, 2, 8), entryOf(1, 1, 2, 3)])
+  const wrong: [ManifestEntry[], RegExp][] = [
+    [[entryOf(1, 1, 0, 4), entryOf(2, 1, 3, 8)], /same sequence number in partition 3/],
+    [[entryOf(1, 1, 0, 4), entryOf(1, 1, 3, 8)], /same sequence number in partition 3/],
+    [[entryOf(1, 1, 0, 4), entryOf(1, 2, 4, 8)], /two sequence numbers/],
+    [[entryOf(1, 1, 0, 4), entryOf(1, 1, 4, 8, 1)], /two sequence numbers/],
+    [[entryOf(1, 1, 4, 4)], /covers no partitions/],
+    [[{ ...entryOf(1, 1, 0, 4), tableId: 'ABCDEF0123456789' }], /its id/],
+    [[entryOf(1, 2 ** 48, 0, 4)], /its sequence/],
   ]
   for (const [some, reason] of wrong) {
     assert.throws(() => TableManifest.from(shardRange, some), hasCode('CATALOG_CORRUPT', reason))
@@ -211,8 +220,8 @@ test('TableManifest.from() clips rows to the partitions of the shard and rejects
 
 test('TableManifest: range sizes follow the bands of the table and add up to the file size', () => {
   // 100 partitions in 64 bands: a band has one or two partitions. Only the first band has data.
-  const row = rowOf(1, 1, 10, 110)
-  const skewed = statsOf(row, { fileBytes: 1200, bandBytes: [1000, ...new Array<number>(63).fill(0)] })
+  const entry = entryOf(1, 1, 10, 110)
+  const skewed = statsOf(entry, { fileBytes: 1200, bandBytes: [1000, ...new Array<number>(63).fill(0)] })
   assert.deepEqual(
     [9, 10, 11, 12, 110].map((partition) => partitionBytes(skewed, partition)),
     [0, 500, 500, 0, 0],
@@ -229,7 +238,7 @@ test('TableManifest: range sizes follow the bands of the table and add up to the
         const bandBytes = bytes.slice(0, bandCountOf(partitions))
         bandBytes[0]! += 1
         const all = bandBytes.reduce((sum, band) => sum + band, 0)
-        const stats = statsOf(rowOf(1, 1, 5, 5 + partitions), { bandBytes, fileBytes: all + 777 })
+        const stats = statsOf(entryOf(1, 1, 5, 5 + partitions), { bandBytes, fileBytes: all + 777 })
         const borders = [0, ...cuts, 400].sort((a, b) => a - b)
         let sum = 0
         for (let index = 1; index < borders.length; index++)
@@ -249,11 +258,11 @@ test('TableManifest: range sizes follow the bands of the table and add up to the
 
 test('TableManifest: rowEdits() updates the catalog from one snapshot to the next', () => {
   const before = threeFlushes()
-  const inputs = clip(before.rows, { firstPartition: 0, endPartition: 3 })
-  const after = before.apply({ remove: inputs, add: [added(rowOf(9, 3, 0, 3, 1))] })
+  const inputs = clip(before.entries, { firstPartition: 0, endPartition: 3 })
+  const after = before.apply({ remove: inputs, add: [added(entryOf(9, 3, 0, 3, 1))] })
   const edits = rowEdits(2, before, after)
   assert.equal(edits.filter(({ op }) => op === 'put').length, 4)
-  const catalog = new Map(before.rows.map((row) => [rowKey(2, row), encodeRow(row)]))
+  const catalog = new Map(before.entries.map((entry) => [rowKey(2, entry), encodeRow(entry)]))
   for (const edit of edits) {
     if (edit.op === 'put') catalog.set(edit.key, edit.value)
     else catalog.delete(edit.key)
@@ -263,19 +272,19 @@ test('TableManifest: rowEdits() updates the catalog from one snapshot to the nex
   assert.deepEqual(
     TableManifest.from(
       shardRange,
-      read.map(({ row }) => row),
-    ).rows,
-    after.rows,
+      read.map(({ entry }) => entry),
+    ).entries,
+    after.entries,
   )
   assert.deepEqual(rowEdits(2, after, after), [])
 })
 
 test('TableManifest: the key and bytes of a catalog row do not change', () => {
-  const row = { ...rowOf(0xabc, 0x0102_0304_0506, 7, 0x4000, 5) }
+  const entry = { ...entryOf(0xabc, 0x0102_0304_0506, 7, 0x4000, 5) }
   assert.equal(rowKeyPrefix(63), 'row/63/')
-  assert.equal(rowKey(63, row), 'row/63/0000000000000abc/00007')
-  assert.equal(toHex(encodeRow(row)), hex('01 05 0040', '060504030201'))
-  assert.deepEqual(decodeRow('row/63/0000000000000abc/00007', encodeRow(row)), { shard: 63, row })
+  assert.equal(rowKey(63, entry), 'row/63/0000000000000abc/00007')
+  assert.equal(toHex(encodeRow(entry)), hex('01 05 0040', '060504030201'))
+  assert.deepEqual(decodeRow('row/63/0000000000000abc/00007', encodeRow(entry)), { shard: 63, entry })
 })
 
 test('TableManifest: the key and bytes of table stats do not change', () => {
@@ -320,9 +329,9 @@ test('TableManifest: the key and bytes of table stats do not change', () => {
 })
 
 test('TableManifest: decoding rejects malformed keys and bytes', () => {
-  const row = rowOf(1, 5, 7, 9)
-  const bytes = encodeRow(row)
-  const key = rowKey(0, row)
+  const entry = entryOf(1, 5, 7, 9)
+  const bytes = encodeRow(entry)
+  const key = rowKey(0, entry)
   for (const wrong of ['row/00/0000000000000001/00007', 'row/0/1/00007', `${key}0`, `x${key}`, key.slice(0, -1), '']) {
     assert.equal(decodeRow(wrong, bytes), undefined, wrong)
   }
@@ -332,7 +341,7 @@ test('TableManifest: decoding rejects malformed keys and bytes', () => {
   assert.equal(decodeRow(key, bytes.with(2, 7)), undefined, 'no partitions')
   assert.equal(decodeRow(key, bytes.with(3, 0x41)), undefined, 'too many partitions')
 
-  const stats = statsOf(row, {
+  const stats = statsOf(entry, {
     buckets: [{ bucketId: 1, records: 3 }],
   })
   const whole = encodeStats(stats)
@@ -361,16 +370,16 @@ test('TableManifest: decoding rejects malformed keys and bytes', () => {
 })
 
 test('TableManifest: decoding never throws, and accepted bytes re-encode to themselves', () => {
-  const key = rowKey(0, rowOf(1, 5, 7, 9))
+  const key = rowKey(0, entryOf(1, 5, 7, 9))
   const statsAt = statsKey(idOf(1))
-  const base = encodeStats(statsOf(rowOf(1, 1, 7, 9)))
+  const base = encodeStats(statsOf(entryOf(1, 1, 7, 9)))
   fc.assert(
     fc.property(
       fc.uint8Array({ maxLength: 12 }),
       fc.array(fc.tuple(fc.nat(base.length - 1), fc.nat(255)), { maxLength: 4 }),
       (bytes, changes) => {
         const found = decodeRow(key, bytes)
-        if (found !== undefined) assert.deepEqual(encodeRow(found.row), bytes)
+        if (found !== undefined) assert.deepEqual(encodeRow(found.entry), bytes)
         const changed = changes.reduce((all, [at, value]) => all.with(at, value), base)
         const stats = decodeStats(statsAt, changed)
         if (stats !== undefined) assert.deepEqual(encodeStats(stats), changed)
@@ -380,12 +389,12 @@ test('TableManifest: decoding never throws, and accepted bytes re-encode to them
   )
 })
 
-test('rowBeyond() finds an added row outside the span of the removed ones', () => {
-  const remove = [rowOf(1, 1, 2, 3), rowOf(2, 2, 5, 6)]
+test('entryBeyond() finds an added row outside the span of the removed ones', () => {
+  const remove = [entryOf(1, 1, 2, 3), entryOf(2, 2, 5, 6)]
   const cases = [
-    [rowOf(3, 2, 2, 6), false],
-    [rowOf(3, 2, 1, 6), true],
-    [rowOf(3, 2, 2, 7), true],
+    [entryOf(3, 2, 2, 6), false],
+    [entryOf(3, 2, 1, 6), true],
+    [entryOf(3, 2, 2, 7), true],
   ] as const
-  for (const [row, isBeyond] of cases) assert.equal(rowBeyond(remove, [row]), isBeyond ? row : undefined)
+  for (const [entry, isBeyond] of cases) assert.equal(entryBeyond(remove, [entry]), isBeyond ? entry : undefined)
 })

@@ -5,11 +5,11 @@ import type { Jobs } from '../../../../env.ts'
 import { journalBytesOf } from '../format/table-journal.ts'
 import type { ReadTables } from '../reads/table-reads.ts'
 import type { Damage } from '../table-health.ts'
-import type { TableRow } from '../table-manifest.ts'
+import type { ManifestEntry } from '../table-manifest.ts'
 import type { StatsById } from '../table-stats.ts'
 import { checkWithin, type TableCheck } from './table-check.ts'
 
-export type ScrubbedTables = Pick<ReadTables, 'rows' | 'open' | 'view' | 'health'> & {
+export type ScrubbedTables = Pick<ReadTables, 'manifest' | 'open' | 'view' | 'health'> & {
   readonly stats: StatsById
   readonly jobs: Jobs
   readonly pathOf: (tableId: string) => string
@@ -55,13 +55,13 @@ export class Scrubber {
       if (error !== undefined && error.code !== 'DISK_FAILED') return health.postpone(text, nowMs)
       const damage =
         error === undefined
-          ? health.checked(text, fileBytes, checkWithin(output as TableCheck, this.#rowsOfTable(text)), nowMs)
+          ? health.checked(text, fileBytes, checkWithin(output as TableCheck, this.#entriesOfTable(text)), nowMs)
           : health.failed(text, fileBytes, error, nowMs)
       if (damage !== undefined) changed(text, damage)
     })
   }
 
-  #rowsOfTable(text: string): readonly TableRow[] {
-    return this.#tables.rows().rows.filter(({ tableId }) => tableId === text)
+  #entriesOfTable(text: string): readonly ManifestEntry[] {
+    return this.#tables.manifest().entries.filter(({ tableId }) => tableId === text)
   }
 }

@@ -26,19 +26,19 @@ const excessShareMax = 7 / 8
  *   space      see `spaceDebt`
  */
 export function debt(
-  rows: TableManifest,
+  manifest: TableManifest,
   stats: StatsById,
   parameters: CompactionParameters = compactionDefaults,
 ): number {
   const { runsWanted, runsLate, pendingBytesMax } = parameters
   let pendingBytes = 0
-  for (let partition = rows.firstPartition; partition < rows.endPartition; partition++) {
-    const pending = rows.rowsOf(partition).slice(0, -runsWanted)
-    for (const row of pending) pendingBytes += partitionBytes(statsOf(stats, row), partition)
+  for (let partition = manifest.firstPartition; partition < manifest.endPartition; partition++) {
+    const pending = manifest.stackOf(partition).slice(0, -runsWanted)
+    for (const entry of pending) pendingBytes += partitionBytes(statsOf(stats, entry), partition)
   }
   const runsEasy = runsWanted + runsLate
-  const late = (rows.runs - runsEasy) / (runsStop - runsEasy)
-  return Math.min(1, Math.max(0, late, pendingBytes / pendingBytesMax, spaceDebt(rows, stats, parameters)))
+  const late = (manifest.runs - runsEasy) / (runsStop - runsEasy)
+  return Math.min(1, Math.max(0, late, pendingBytes / pendingBytesMax, spaceDebt(manifest, stats, parameters)))
 }
 
 /**
@@ -50,24 +50,24 @@ export function debt(
  * would not help.
  */
 function spaceDebt(
-  rows: TableManifest,
+  manifest: TableManifest,
   stats: StatsById,
   { deadShareMax, liveBytesMin }: CompactionParameters,
 ): number {
   const deadShares = new Map<TableStats, number>()
   let liveBytes = 0
   let isDue = false
-  for (let partition = rows.firstPartition; partition < rows.endPartition; ) {
-    const stack = rows.rowsOf(partition)
-    const span = partitionsOf(rows.spanOf(partition))
-    partition += span.length
+  for (let partition = manifest.firstPartition; partition < manifest.endPartition; ) {
+    const stack = manifest.stackOf(partition)
+    const partitions = partitionsOf(manifest.partitionRangeOf(partition))
+    partition += partitions.length
     let all = 0
     let dead = 0
-    for (const row of stack) {
-      const table = statsOf(stats, row)
-      const bytes = span.reduce((sum, at) => sum + partitionBytes(table, at), 0)
+    for (const entry of stack) {
+      const table = statsOf(stats, entry)
+      const bytes = partitions.reduce((sum, at) => sum + partitionBytes(table, at), 0)
       all += bytes
-      if (row === stack.at(-1)) continue
+      if (entry === stack.at(-1)) continue
       if (!deadShares.has(table)) deadShares.set(table, Math.min(1, deadPerByteOf(table)))
       dead += bytes * deadShares.get(table)!
     }
@@ -79,13 +79,16 @@ function spaceDebt(
   // A file keeps its whole size until its last partition is compacted.
   let deadBytes = 0
   for (const [table, share] of deadShares)
-    deadBytes += share * rangeBytes(table, rows.firstPartition, rows.endPartition)
+    deadBytes += share * rangeBytes(table, manifest.firstPartition, manifest.endPartition)
   let fileBytes = 0
-  for (const tableId of rows.tableIds())
-    fileBytes += rangeBytes(stats.get(tableId)!, rows.firstPartition, rows.endPartition)
+  for (const tableId of manifest.tableIds())
+    fileBytes += rangeBytes(stats.get(tableId)!, manifest.firstPartition, manifest.endPartition)
   // Other waste counts only in part: it may be of partitions that moved away, which no writer caused.
   const excessBytes = Math.min(fileBytes - liveBytes, 1.5 * deadBytes)
-  const flushBytes = Math.max(0, ...rows.rows.map((row) => (row.level === 0 ? statsOf(stats, row).fileBytes : 0)))
+  const flushBytes = Math.max(
+    0,
+    ...manifest.entries.map((entry) => (entry.level === 0 ? statsOf(stats, entry).fileBytes : 0)),
+  )
   const allowed = deadShareMax / (1 - deadShareMax)
   const share = excessBytes / Math.max(liveBytes, liveBytesMin, flushesMin * flushBytes)
   return (share - allowed) / (excessShareMax - allowed)

@@ -23,7 +23,7 @@ export type CompactionParameters = {
   readonly rewriteShare: number
   /**
    * A table is rewritten if more than this share of its bytes, and at least `wasteBytesMin`,
-   * belongs to no row. Partitions that moved away leave such waste.
+   * belongs to no entry. Partitions that moved away leave such waste.
    */
   readonly wasteShareMax: number
   readonly wasteBytesMin: number

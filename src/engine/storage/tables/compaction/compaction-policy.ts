@@ -1,6 +1,6 @@
 /**
- * Decides which runs of which partitions to compact next. A pure function of the table rows, their
- * stats and a little state. A **run** is one row in the stack of a partition
+ * Decides which runs of which partitions to compact next. A pure function of the manifest entries,
+ * their stats and a little state. A **run** is one entry in the stack of a partition
  * (../table-manifest.ts).
  *
  * Young runs are tiered and the oldest is levelled (lazy levelling: Dayan, Idreos, "Dostoevsky",
@@ -40,11 +40,11 @@
  * many small atomic ones. An urgent compaction can run between them, and a crash loses one slice at
  * most.
  *
- * Sizes and dead bytes are estimated for a **span**: adjacent partitions that have the same stack.
- * In a small partition they vary by chance. If each partition decided alone, some would be
- * compacted and their neighbours not, and every round would cut the tables into smaller ones. A
+ * Sizes and dead bytes are estimated for a **partition range**: adjacent partitions that have the
+ * same stack. In a small partition they vary by chance. If each partition decided alone, some would
+ * be compacted and their neighbours not, and every round would cut the tables into smaller ones. A
  * small `dead` or `settle` compaction also takes its neighbours along, up to `sliceBytesMin`, so
- * spans grow together.
+ * partition ranges grow together.
  *
  * Tables also cover partitions in which they have no record, such as those of other nodes.
  * Estimates for such a partition are made from its neighbours, and mean nothing. So it starts no
@@ -63,14 +63,14 @@ import { sumOf } from '../../../../base/collections/sum.ts'
 import { isRetired, type KnownBuckets } from '../../known-buckets.ts'
 import { clip, type PartitionRange, partitionsOf } from '../partition-range.ts'
 import { purgeableShare } from '../purge-times.ts'
-import { levelMax, type TableManifest, type TableRow } from '../table-manifest.ts'
+import { levelMax, type ManifestEntry, type TableManifest } from '../table-manifest.ts'
 import {
   deadPerByteOf,
   isEmptyIn,
   partitionBytes,
   rangeBytes,
   type StatsById,
-  sizeOfRow,
+  sizeOfEntry,
   statsOf,
   type TableStats,
 } from '../table-stats.ts'
@@ -116,15 +116,15 @@ export type CompactionReason = 'urgent' | 'crowded' | 'dead' | 'settle' | 'rewri
 /**
  * One compaction. Writes the newest record of each key in `inputs` to tables within
  * [firstPartition, endPartition), cut between partitions. There may be no output. Each output gets
- * one row with `outputSequence` and `outputLevel`. The catalog edit removes exactly `inputs`.
+ * one entry with `outputSequence` and `outputLevel`. The catalog edit removes exactly `inputs`.
  *
  * The outputs' stats must report what the compaction saw. With `isLast` none of their purge times
  * may be due. `deadBytes` comes from `deadBytesAfter`.
  */
 export type Compaction = PartitionRange & {
   readonly reason: CompactionReason
-  /** Parts of rows inside the range, newest first. In each partition they are adjacent in age. */
-  readonly inputs: readonly TableRow[]
+  /** Parts of entries inside the range, newest first. In each partition they are adjacent in age. */
+  readonly inputs: readonly ManifestEntry[]
   /** Estimated size of the inputs. */
   readonly inputBytes: number
   /** Estimated bytes of the inputs that are deleted in memory. */
@@ -136,7 +136,7 @@ export type Compaction = PartitionRange & {
   readonly isLast: boolean
 }
 
-/** A compaction that a partition needs: rows `newest` to `oldest` of its stack. */
+/** A compaction that a partition needs: entries `newest` to `oldest` of its stack. */
 type Candidate = {
   readonly reason: CompactionReason
   /** Priority of the candidate. The greatest weight is compacted first. */
@@ -155,47 +155,47 @@ type TableScore = {
   readonly deadPerByte: number
   /** Share of records that belong to deleted buckets. Every compaction drops them. */
   readonly retiredShare: number
-  /** Too much of this shard's part of the file belongs to no row. */
+  /** Too much of this shard's part of the file belongs to no entry. */
   readonly isWasteful: boolean
 }
 
-/** The estimated bytes of a span: of each row of its stack, and how many of all are dead. */
-type SpanEstimate = { readonly rowBytes: readonly number[]; readonly deadBytes: number }
+/** The estimated bytes of a partition range: of each entry of its stack, and how many of all are dead. */
+type RangeEstimate = { readonly entryBytes: readonly number[]; readonly deadBytes: number }
 
 const weights = { urgent: 4000, crowded: 3000, dead: 2000, settle: 1000, rewrite: 0 } as const
 
 /**
  * Returns the most urgent compaction, or undefined if none is needed. It never overlaps a
  * compaction in `state.busy`, so several can run at once. `stats` must include every table that a
- * row names. Costs O(partitions x rows of a stack).
+ * entry names. Costs O(partitions x entries of a stack).
  */
 export function pickCompaction(
-  rows: TableManifest,
+  manifest: TableManifest,
   stats: StatsById,
   state: CompactionState,
   parameters: CompactionParameters = compactionDefaults,
 ): Compaction | undefined {
-  return new CompactionPicker(rows, stats, state, parameters).pick()
+  return new CompactionPicker(manifest, stats, state, parameters).pick()
 }
 
 /**
- * Returns the compaction of all `rows` in a range, whatever the policy says. `salvage` replaces
- * damaged tables, `drop` removes unwanted data. A caller that leaves out older rows must reset
+ * Returns the compaction of all `entries` in a range, whatever the policy says. `salvage` replaces
+ * damaged tables, `drop` removes unwanted data. A caller that leaves out older entries must reset
  * `isLast`.
  */
 export function fullCompaction(
   reason: CompactionReason,
-  rows: readonly TableRow[],
+  entries: readonly ManifestEntry[],
   stats: StatsById,
   range: PartitionRange,
 ): Compaction {
-  const inputs = clip(rows, range).sort((a, b) => b.sequence - a.sequence || a.firstPartition - b.firstPartition)
+  const inputs = clip(entries, range).sort((a, b) => b.sequence - a.sequence || a.firstPartition - b.firstPartition)
   assert(inputs.length > 0, 'A compaction must have input tables')
   return {
     ...range,
     reason,
     inputs,
-    inputBytes: inputs.reduce((sum, row) => sum + sizeOfRow(stats, row), 0),
+    inputBytes: inputs.reduce((sum, entry) => sum + sizeOfEntry(stats, entry), 0),
     hiddenBytes: 0,
     outputLevel: Math.max(...inputs.map(({ level }) => level)),
     outputSequence: inputs[0]!.sequence,
@@ -205,32 +205,32 @@ export function fullCompaction(
 
 /** The state of one call of `pickCompaction`. */
 class CompactionPicker {
-  readonly #rows: TableManifest
+  readonly #manifest: TableManifest
   readonly #stats: StatsById
   readonly #state: CompactionState
   readonly #parameters: CompactionParameters
   readonly #scores = new Map<string, TableScore>()
-  readonly #estimates = new Map<number, SpanEstimate>()
-  /** By table id: the bytes of its file that rows still name. */
+  readonly #estimates = new Map<number, RangeEstimate>()
+  /** By table id: the bytes of its file that entries still name. */
   readonly #namedBytes: ReadonlyMap<string, number>
 
-  constructor(rows: TableManifest, stats: StatsById, state: CompactionState, parameters: CompactionParameters) {
-    this.#rows = rows
+  constructor(manifest: TableManifest, stats: StatsById, state: CompactionState, parameters: CompactionParameters) {
+    this.#manifest = manifest
     this.#stats = stats
     this.#state = state
     this.#parameters = parameters
-    const rowBytes = new Map<string, number>()
-    for (const row of rows.rows) {
-      const bytes = rangeBytes(statsOf(stats, row), row.firstPartition, row.endPartition)
-      rowBytes.set(row.tableId, (rowBytes.get(row.tableId) ?? 0) + bytes)
+    const entryBytes = new Map<string, number>()
+    for (const entry of manifest.entries) {
+      const bytes = rangeBytes(statsOf(stats, entry), entry.firstPartition, entry.endPartition)
+      entryBytes.set(entry.tableId, (entryBytes.get(entry.tableId) ?? 0) + bytes)
     }
-    this.#namedBytes = rowBytes
+    this.#namedBytes = entryBytes
   }
 
   pick(): Compaction | undefined {
     let best: Candidate | undefined
     let at = -1
-    for (let partition = this.#rows.firstPartition; partition < this.#rows.endPartition; partition++) {
+    for (let partition = this.#manifest.firstPartition; partition < this.#manifest.endPartition; partition++) {
       const candidate = this.#candidateOf(partition, undefined)
       if (candidate === undefined || (best !== undefined && candidate.weight <= best.weight)) continue
       best = candidate
@@ -247,7 +247,7 @@ class CompactionPicker {
    */
   #candidateOf(partition: number, joined: Candidate | undefined): Candidate | undefined {
     const isJoining = joined !== undefined
-    const stack = this.#rows.rowsOf(partition)
+    const stack = this.#manifest.stackOf(partition)
     if (stack.length === 0) return undefined
     const busySequence = this.#busySequence(partition)
     if (busySequence !== undefined) return this.#candidateAbove(stack, busySequence)
@@ -261,11 +261,11 @@ class CompactionPicker {
     const usesEstimates = !this.#isPassive(partition)
     if (usesEstimates && this.#isDead(partition, this.#parameters.deadShareMax * scale)) {
       // The stack that has waited longest goes first, because it keeps the oldest files on disk.
-      const age = 1 / (2 + stack.at(-1)!.sequence - this.#rows.oldestSequence)
+      const age = 1 / (2 + stack.at(-1)!.sequence - this.#manifest.oldestSequence)
       return { ...wholeStackCandidate(stack, 'dead'), weight: (scheduled?.weight ?? weights.dead) + age }
     }
     // A growing table that is not busy was abandoned. Repair waits for its leaf index.
-    const abandoned = stack.findIndex((row) => statsOf(this.#stats, row).isGrowing)
+    const abandoned = stack.findIndex((entry) => statsOf(this.#stats, entry).isGrowing)
     if (abandoned >= 0) {
       const { level } = stack[abandoned]!
       return { reason: 'rewrite', weight: weights.urgent, newest: abandoned, oldest: abandoned, level }
@@ -278,11 +278,11 @@ class CompactionPicker {
   /**
    * Whether a partition has no records, and so only follows its neighbours. On a full disk there is
    * no minimum slice. Compacting such a partition is then cheap, and releases the files of its
-   * rows.
+   * entries.
    */
   #isPassive(partition: number): boolean {
     if (this.#parameters.sliceBytesMin === 0) return false
-    return this.#rows.rowsOf(partition).every((row) => isEmptyIn(statsOf(this.#stats, row), partition))
+    return this.#manifest.stackOf(partition).every((entry) => isEmptyIn(statsOf(this.#stats, entry), partition))
   }
 
   /** Newest sequence being compacted in a partition. Infinite: leave it alone. Undefined: no compaction. */
@@ -296,23 +296,23 @@ class CompactionPicker {
   }
 
   /** While older runs are being compacted, compacts only newer ones, and only if they are late. */
-  #candidateAbove(stack: readonly TableRow[], busySequence: number): Candidate | undefined {
-    const newer = stack.filter((row) => row.sequence > busySequence)
+  #candidateAbove(stack: readonly ManifestEntry[], busySequence: number): Candidate | undefined {
+    const newer = stack.filter((entry) => entry.sequence > busySequence)
     return newer.length > this.#parameters.runsLate ? binomialCandidate(newer, 'urgent', 1) : undefined
   }
 
   #isDead(partition: number, share: number): boolean {
-    const { rowBytes, deadBytes } = this.#estimateOf(partition)
-    return deadBytes > 0 && deadBytes >= share * sumOf(rowBytes)
+    const { entryBytes, deadBytes } = this.#estimateOf(partition)
+    return deadBytes > 0 && deadBytes >= share * sumOf(entryBytes)
   }
 
   /** Returns the `settle` compaction of a partition, if it needs one. `scale` lowers the thresholds. */
-  #settleCandidate(stack: readonly TableRow[], partition: number, scale: number): Candidate | undefined {
+  #settleCandidate(stack: readonly ManifestEntry[], partition: number, scale: number): Candidate | undefined {
     const { idleDeadShareMax, idleYoungShare, sliceBytesMax } = this.#parameters
     if (this.#isDead(partition, idleDeadShareMax * scale)) return wholeStackCandidate(stack, 'settle')
     let oldest = 0
     let newerBytes = 0
-    for (const [index, bytes] of this.#estimateOf(partition).rowBytes.entries()) {
+    for (const [index, bytes] of this.#estimateOf(partition).entryBytes.entries()) {
       if (index > 0 && newerBytes >= bytes * idleYoungShare * scale) oldest = index
       newerBytes += bytes
       // Such runs share no keys. Rewriting a large one would only save reads the test of a filter.
@@ -324,12 +324,12 @@ class CompactionPicker {
   }
 
   /** Returns the `rewrite` of the newest run that has too much waste, or too many records of deleted buckets. */
-  #rewriteCandidate(stack: readonly TableRow[]): Candidate | undefined {
-    for (const [index, row] of stack.entries()) {
-      const { isWasteful, retiredShare } = this.#scoreOf(row)
+  #rewriteCandidate(stack: readonly ManifestEntry[]): Candidate | undefined {
+    for (const [index, entry] of stack.entries()) {
+      const { isWasteful, retiredShare } = this.#scoreOf(entry)
       const isStale = retiredShare > 0 && retiredShare >= this.#parameters.rewriteShare
       if (!isWasteful && !isStale) continue
-      return { reason: 'rewrite', weight: weights.rewrite, newest: index, oldest: index, level: row.level }
+      return { reason: 'rewrite', weight: weights.rewrite, newest: index, oldest: index, level: entry.level }
     }
     return undefined
   }
@@ -338,7 +338,7 @@ class CompactionPicker {
 
   /** Extends the compaction `candidate` of `partition` to neighbours that need the same, within the size limits. */
   #sliceAround(partition: number, candidate: Candidate): Compaction {
-    const inputs = new Set<TableRow>()
+    const inputs = new Set<ManifestEntry>()
     let bytes = 0
     let hiddenBytes = 0
     let level = 0
@@ -349,33 +349,37 @@ class CompactionPicker {
       this.#parameters.sliceBytesMax,
       Math.max(smallSliceBytes, shardBytes * sliceShareMax),
     )
-    const spans = new Set([this.#estimateOf(partition)])
-    /** Adds a partition. A further span is begun only if all of it fits, because a cut leaves one more table. */
-    const take = (at: number, taken: Candidate, spanBytesMax = sliceBytesMax - bytes): boolean => {
-      const span = this.#estimateOf(at)
-      if (!spans.has(span) && sumOf(span.rowBytes.slice(taken.newest, taken.oldest + 1)) > spanBytesMax) return false
-      spans.add(span)
-      const stack = this.#rows.rowsOf(at)
+    const estimates = new Set([this.#estimateOf(partition)])
+    /**
+     * Adds a partition. A further partition range is begun only if all of it fits, because a cut
+     * leaves one more table.
+     */
+    const take = (at: number, taken: Candidate, rangeBytesMax = sliceBytesMax - bytes): boolean => {
+      const estimate = this.#estimateOf(at)
+      if (!estimates.has(estimate) && sumOf(estimate.entryBytes.slice(taken.newest, taken.oldest + 1)) > rangeBytesMax)
+        return false
+      estimates.add(estimate)
+      const stack = this.#manifest.stackOf(at)
       const window = stack.slice(taken.newest, taken.oldest + 1)
-      const added = window.reduce((sum, row) => sum + partitionBytes(this.#scoreOf(row).stats, at), 0)
+      const added = window.reduce((sum, entry) => sum + partitionBytes(this.#scoreOf(entry).stats, at), 0)
       const hidden = this.#hiddenBytes(window, [at])
       const isTooMuch = bytes + added > sliceBytesMax || bytes + added - hiddenBytes - hidden > outputBytesMax
       if (at !== partition && isTooMuch) return false
-      for (const row of window) inputs.add(row)
+      for (const entry of window) inputs.add(entry)
       bytes += added
       hiddenBytes += hidden
       level = Math.max(level, taken.level)
       isLast &&= taken.oldest === stack.length - 1
       return true
     }
-    const isInShard = (at: number): boolean => at >= this.#rows.firstPartition && at < this.#rows.endPartition
+    const isInShard = (at: number): boolean => at >= this.#manifest.firstPartition && at < this.#manifest.endPartition
     const addIfMatching = (at: number): boolean => {
       const other = isInShard(at) ? this.#matchingCandidate(partition, candidate, at) : undefined
       return other !== undefined && take(at, other)
     }
     const addAsPadding = (at: number): boolean => {
       const { sliceBytesMin } = this.#parameters
-      const isWanted = isInShard(at) && (bytes < sliceBytesMin || spans.has(this.#estimateOf(at)))
+      const isWanted = isInShard(at) && (bytes < sliceBytesMin || estimates.has(this.#estimateOf(at)))
       const other = isWanted ? this.#paddingCandidate(partition, candidate, at) : undefined
       return other !== undefined && take(at, other, sliceBytesMin)
     }
@@ -403,13 +407,13 @@ class CompactionPicker {
   }
 
   /**
-   * Returns the next partition that has rows or is busy. If empty partitions ended a slice,
+   * Returns the next partition that has entries or is busy. If empty partitions ended a slice,
    * partitions that moved away would cut the rest into ever smaller tables.
    */
   #skipEmpty(from: number, direction: 1 | -1): number {
-    const { firstPartition, endPartition } = this.#rows
+    const { firstPartition, endPartition } = this.#manifest
     let at = from
-    while (at >= firstPartition && at < endPartition && this.#rows.rowsOf(at).length === 0) {
+    while (at >= firstPartition && at < endPartition && this.#manifest.stackOf(at).length === 0) {
       if (this.#busySequence(at) !== undefined) break
       at += direction
     }
@@ -420,11 +424,11 @@ class CompactionPicker {
   #matchingCandidate(partition: number, candidate: Candidate, at: number): Candidate | undefined {
     const busySequence = this.#busySequence(partition)
     if (busySequence !== this.#busySequence(at)) return undefined
-    const stack = this.#rows.rowsOf(partition)
-    const otherStack = this.#rows.rowsOf(at)
+    const stack = this.#manifest.stackOf(partition)
+    const otherStack = this.#manifest.stackOf(at)
     const { tableId, sequence } = stack[candidate.oldest]!
     if (candidate.reason === 'rewrite') {
-      const index = otherStack.findIndex((row) => row.tableId === tableId)
+      const index = otherStack.findIndex((entry) => entry.tableId === tableId)
       return index < 0 ? undefined : { ...candidate, newest: index, oldest: index }
     }
     if (busySequence === undefined && this.#isPassive(at))
@@ -445,35 +449,35 @@ class CompactionPicker {
   #paddingCandidate(partition: number, candidate: Candidate, at: number): Candidate | undefined {
     if ((candidate.reason !== 'dead' && candidate.reason !== 'settle') || this.#busySequence(at) !== undefined)
       return undefined
-    const other = this.#rows.rowsOf(at)
+    const other = this.#manifest.stackOf(at)
     // The oldest run has most of the data, so a compaction of newer runs leaves it alone.
-    const isWholeStack = candidate.oldest === this.#rows.rowsOf(partition).length - 1
+    const isWholeStack = candidate.oldest === this.#manifest.stackOf(partition).length - 1
     const oldest = Math.min(this.#oldestOfSameAge(partition, candidate, at), other.length - (isWholeStack ? 1 : 2))
     return oldest < 0 ? undefined : { ...candidate, oldest, level: Math.max(candidate.level, levelOf(other, oldest)) }
   }
 
-  /** Returns the index of the oldest row of `at` that is no older than the inputs of `candidate`, or -1. */
+  /** Returns the index of the oldest entry of `at` that is no older than the inputs of `candidate`, or -1. */
   #oldestOfSameAge(partition: number, candidate: Candidate, at: number): number {
-    const stack = this.#rows.rowsOf(partition)
+    const stack = this.#manifest.stackOf(partition)
     const sequenceMin = candidate.oldest === stack.length - 1 ? 0 : stack[candidate.oldest]!.sequence
-    return this.#rows.rowsOf(at).findLastIndex(({ sequence }) => sequence >= sequenceMin)
+    return this.#manifest.stackOf(at).findLastIndex(({ sequence }) => sequence >= sequenceMin)
   }
 
   // Estimate sizes and dead bytes.
 
-  /** Returns the estimate of the span that contains a partition. */
-  #estimateOf(partition: number): SpanEstimate {
+  /** Returns the estimate of the partition range that contains a partition. */
+  #estimateOf(partition: number): RangeEstimate {
     const known = this.#estimates.get(partition)
     if (known !== undefined) return known
-    const stack = this.#rows.rowsOf(partition)
-    const span = this.#spanOf(partition)
-    const estimate = { rowBytes: stack.map(() => 0), deadBytes: this.#hiddenBytes(stack, span) }
-    for (const at of span) {
+    const stack = this.#manifest.stackOf(partition)
+    const partitions = this.#partitionsAround(partition)
+    const estimate = { entryBytes: stack.map(() => 0), deadBytes: this.#hiddenBytes(stack, partitions) }
+    for (const at of partitions) {
       const horizonMs = this.#state.horizonMsOf(at)
-      for (const [index, row] of stack.entries()) {
-        const { stats, deadPerByte, retiredShare } = this.#scoreOf(row)
+      for (const [index, entry] of stack.entries()) {
+        const { stats, deadPerByte, retiredShare } = this.#scoreOf(entry)
         const bytes = partitionBytes(stats, at)
-        estimate.rowBytes[index]! += bytes
+        estimate.entryBytes[index]! += bytes
         estimate.deadBytes += bytes * (retiredShare + purgeableShare(stats.purgeTimes, horizonMs))
         if (index < stack.length - 1) estimate.deadBytes += bytes * deadPerByte
       }
@@ -482,39 +486,39 @@ class CompactionPicker {
     return estimate
   }
 
-  /** Returns the partitions of a span. A compaction in progress divides it. */
-  #spanOf(partition: number): readonly number[] {
+  /** Returns the partitions of a partition range. A compaction in progress divides it. */
+  #partitionsAround(partition: number): readonly number[] {
     if (this.#parameters.sliceBytesMin === 0) return [partition]
     const busySequence = this.#busySequence(partition)
-    return partitionsOf(this.#rows.spanOf(partition, (at) => this.#busySequence(at) === busySequence))
+    return partitionsOf(this.#manifest.partitionRangeOf(partition, (at) => this.#busySequence(at) === busySequence))
   }
 
-  /** Estimates how many bytes of `rows` in some partitions are deleted in memory. */
-  #hiddenBytes(rows: readonly TableRow[], partitions: readonly number[]): number {
+  /** Estimates how many bytes of `entries` in some partitions are deleted in memory. */
+  #hiddenBytes(entries: readonly ManifestEntry[], partitions: readonly number[]): number {
     const hidden = sumOf(partitions.map((partition) => this.#state.hiddenRecords?.(partition) ?? 0))
     if (hidden === 0) return 0
     let bytes = 0
     let records = 0
-    for (const row of rows) {
-      const { stats, recordBytes } = this.#scoreOf(row)
-      const rowBytes = sumOf(partitions.map((partition) => partitionBytes(stats, partition)))
-      bytes += rowBytes
-      records += rowBytes / recordBytes
+    for (const entry of entries) {
+      const { stats, recordBytes } = this.#scoreOf(entry)
+      const entryBytes = sumOf(partitions.map((partition) => partitionBytes(stats, partition)))
+      bytes += entryBytes
+      records += entryBytes / recordBytes
     }
     return hidden >= records ? bytes : bytes * (hidden / records)
   }
 
-  #scoreOf(row: TableRow): TableScore {
-    let score = this.#scores.get(row.tableId)
+  #scoreOf(entry: ManifestEntry): TableScore {
+    let score = this.#scores.get(entry.tableId)
     if (score === undefined) {
-      score = this.#computeScore(statsOf(this.#stats, row))
-      this.#scores.set(row.tableId, score)
+      score = this.#computeScore(statsOf(this.#stats, entry))
+      this.#scores.set(entry.tableId, score)
     }
     return score
   }
 
   #computeScore(stats: TableStats): TableScore {
-    const { firstPartition, endPartition } = this.#rows
+    const { firstPartition, endPartition } = this.#manifest
     const ownBytes = rangeBytes(stats, firstPartition, endPartition)
     const wasteBytes = ownBytes - this.#namedBytes.get(stats.tableId)!
     return {
@@ -529,10 +533,10 @@ class CompactionPicker {
 }
 
 /**
- * Returns the compaction of the binomial schedule: the rows from the newest to index `least`, and
- * older ones that do not raise the level.
+ * Returns the compaction of the binomial schedule: the entries from the newest to index `least`,
+ * and older ones that do not raise the level.
  */
-function binomialCandidate(stack: readonly TableRow[], reason: 'urgent' | 'crowded', least: number): Candidate {
+function binomialCandidate(stack: readonly ManifestEntry[], reason: 'urgent' | 'crowded', least: number): Candidate {
   const level = levelOf(stack, least)
   let oldest = least
   while (oldest + 1 < stack.length && stack[oldest + 1]!.level <= level) oldest++
@@ -540,13 +544,13 @@ function binomialCandidate(stack: readonly TableRow[], reason: 'urgent' | 'crowd
 }
 
 /** The compaction of a whole stack. The schedule did not request it, so the level does not grow. */
-function wholeStackCandidate(stack: readonly TableRow[], reason: 'dead' | 'settle'): Candidate {
+function wholeStackCandidate(stack: readonly ManifestEntry[], reason: 'dead' | 'settle'): Candidate {
   const oldest = stack.length - 1
   return { reason, weight: weights[reason], newest: 0, oldest, level: Math.max(1, levelOf(stack, oldest)) }
 }
 
-/** Returns the greatest level of the rows from the newest to `oldest`. */
-function levelOf(stack: readonly TableRow[], oldest: number): number {
+/** Returns the greatest level of the entries from the newest to `oldest`. */
+function levelOf(stack: readonly ManifestEntry[], oldest: number): number {
   let level = 0
   for (let index = 0; index <= oldest; index++) level = Math.max(level, stack[index]!.level)
   return level

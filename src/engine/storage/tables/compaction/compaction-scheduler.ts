@@ -19,7 +19,7 @@ import type { KnownBuckets } from '../../known-buckets.ts'
 import { ControlWord } from '../../shard-memory.ts'
 import { partitionsOf } from '../partition-range.ts'
 import { type PurgeTimes, postponed, purgeableShare } from '../purge-times.ts'
-import type { TableManifest, TableRow } from '../table-manifest.ts'
+import type { ManifestEntry, TableManifest } from '../table-manifest.ts'
 import type { StatsById, TableStats } from '../table-stats.ts'
 import { compactionDefaults } from './compaction-parameters.ts'
 import { type BusyRange, type Compaction, type CompactionState, pickCompaction } from './compaction-policy.ts'
@@ -61,7 +61,7 @@ export type CompactionSchedulerOptions = CompactionSettings & {
 
 /** What can be compacted. */
 export type CompactionCandidates = {
-  readonly rows: TableManifest
+  readonly manifest: TableManifest
   readonly stats: StatsById
   /** Ranges with damaged or growing tables, which compactions must not cross. */
   readonly reservedRanges: readonly BusyRange[]
@@ -162,12 +162,12 @@ export class CompactionScheduler {
     return this.#isDiskFull && (!this.isIdle || (this.#mayHaveWork && !this.#failedForSpace))
   }
 
-  /** Call when the rows, or what is known of their tables, have changed. */
+  /** Call when the entries, or what is known of their tables, have changed. */
   changed(): void {
     this.#mayHaveWork = true
   }
 
-  /** Call when dropped partitions have left the rows without a compaction. */
+  /** Call when dropped partitions have left the entries without a compaction. */
   dropped(): void {
     this.#hasDropped = true
   }
@@ -236,12 +236,13 @@ export class CompactionScheduler {
     if (!this.#mayHaveWork && monotonicMs < this.#nextPickMs) return undefined
     this.#mayHaveWork = false
     this.#nextPickMs = monotonicMs + picksEveryMs
-    const { rows, stats, reservedRanges, debt } = candidates
+    const { manifest, stats, reservedRanges, debt } = candidates
     const [isDiskFull, isLowOnSpace] = [this.#isDiskFull, this.#isLowOnSpace]
     const parameters = this.#parameters(freeBytes, stats)
     const state = this.#state(monotonicMs, removalMs)
     this.#overLimit = this.#overLimit.filter(
-      ({ compaction, againAtMs }) => monotonicMs < againAtMs && compaction.inputs.every((row) => isPresent(row, rows)),
+      ({ compaction, againAtMs }) =>
+        monotonicMs < againAtMs && compaction.inputs.every((entry) => isPresent(entry, manifest)),
     )
     const claimed = [...this.#inFlight, ...this.#overLimit.map(({ compaction }) => compaction)].map((compaction) => ({
       ...compaction,
@@ -249,13 +250,13 @@ export class CompactionScheduler {
     }))
     for (let picks = 0; picks < picksPerTick && this.#tooLarge.length < tooLargeMax; picks++) {
       const busy = [...reservedRanges, ...this.#tooLarge, ...claimed]
-      const picked = pickCompaction(rows, stats, { ...state, busy, hasDropped: this.#hasDropped }, parameters)
+      const picked = pickCompaction(manifest, stats, { ...state, busy, hasDropped: this.#hasDropped }, parameters)
       if (picked === undefined && this.isIdle) this.#hasDropped = false
       if (picked === undefined) return undefined
       const isFreeing =
         picked.reason === 'dead' || picked.reason === 'rewrite' || picked.hiddenBytes > picked.inputBytes / 2
       const compactionBytes = freeBytes * (isDiskFull && !isFreeing ? lowYieldSpaceShare : 1)
-      if (!isLowOnSpace || compactionSpaceBytes(picked, rows, stats) <= compactionBytes) {
+      if (!isLowOnSpace || compactionSpaceBytes(picked, manifest, stats) <= compactionBytes) {
         // Another thread may find another compaction.
         this.#mayHaveWork = true
         return picked
@@ -372,10 +373,10 @@ export class CompactionScheduler {
   }
 }
 
-/** Whether all partitions in the row's range still use its table. */
-function isPresent({ tableId, firstPartition, endPartition }: TableRow, rows: TableManifest): boolean {
+/** Whether all partitions in the entry's range still use its table. */
+function isPresent({ tableId, firstPartition, endPartition }: ManifestEntry, manifest: TableManifest): boolean {
   for (let partition = firstPartition; partition < endPartition; partition++) {
-    if (!rows.rowsOf(partition).some((row) => row.tableId === tableId)) return false
+    if (!manifest.stackOf(partition).some((entry) => entry.tableId === tableId)) return false
   }
   return true
 }

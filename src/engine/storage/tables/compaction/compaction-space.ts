@@ -16,19 +16,19 @@ import type { Compaction } from './compaction-policy.ts'
 const hitShare = 0.5
 
 /** Returns the bytes that `compaction` and the compactions after it may need at their peak. */
-export function compactionSpaceBytes(compaction: Compaction, rows: TableManifest, stats: StatsById): number {
+export function compactionSpaceBytes(compaction: Compaction, manifest: TableManifest, stats: StatsById): number {
   let liveBytes = 0
   let liveRecords = 0
   let tombstones = 0
   /** Live bytes of tables that remain in use, inside and outside this compaction's range. */
   let keptBytes = 0
   let restBytes = 0
-  for (const { tableId } of new Map(compaction.inputs.map((row) => [row.tableId, row])).values()) {
+  for (const { tableId } of new Map(compaction.inputs.map((entry) => [entry.tableId, entry])).values()) {
     const table = stats.get(tableId)
     assert(table !== undefined, 'Every table with a row must have stats')
     const dropped = compaction.isLast ? table.tombstones / table.records : 0
-    const inside = rowBytes(rows, table, compaction.firstPartition, compaction.endPartition)
-    const outside = rowBytes(rows, table, 0, Number.MAX_SAFE_INTEGER) - inside
+    const inside = entryBytes(manifest, table, compaction.firstPartition, compaction.endPartition)
+    const outside = entryBytes(manifest, table, 0, Number.MAX_SAFE_INTEGER) - inside
     const share = inside / table.fileBytes
     tombstones += table.tombstones * share
     liveRecords += (table.records - table.tombstones) * share
@@ -42,9 +42,9 @@ export function compactionSpaceBytes(compaction: Compaction, rows: TableManifest
   return Math.ceil(liveBytes - removedBytes + restBytes * growthShare)
 }
 
-/** Returns the bytes of a table that its rows cover between two partitions. */
-function rowBytes(rows: TableManifest, table: TableStats, firstPartition: number, endPartition: number): number {
-  const own = rows.rows.filter(({ tableId }) => tableId === table.tableId)
+/** Returns the bytes of a table that its entries cover between two partitions. */
+function entryBytes(manifest: TableManifest, table: TableStats, firstPartition: number, endPartition: number): number {
+  const own = manifest.entries.filter(({ tableId }) => tableId === table.tableId)
   const parts = clip(own, { firstPartition, endPartition })
   return parts.reduce((sum, part) => sum + rangeBytes(table, part.firstPartition, part.endPartition), 0)
 }

@@ -6,7 +6,7 @@
 
 import { sumOf } from '../../../../base/collections/sum.ts'
 import type { StatsById, TableStats } from '../table-stats.ts'
-import { sizeOfRow, statsOf } from '../table-stats.ts'
+import { sizeOfEntry, statsOf } from '../table-stats.ts'
 import type { Compaction } from './compaction-policy.ts'
 
 /**
@@ -42,9 +42,9 @@ export function deadBytesAfter(
   const allBytes = sumOf(outputBytes)
   if (compaction.isLast || allBytes === 0) return outputBytes.map(() => 0)
   let dead = 0
-  for (const row of compaction.inputs) {
-    const table = statsOf(stats, row)
-    dead += table.deadBytes * (sizeOfRow(stats, row) / table.fileBytes)
+  for (const entry of compaction.inputs) {
+    const table = statsOf(stats, entry)
+    dead += table.deadBytes * (sizeOfEntry(stats, entry) / table.fileBytes)
   }
   const deadPerByte = Math.max(0, dead - Math.max(0, compaction.inputBytes - allBytes)) / allBytes
   return outputBytes.map((bytes) => Math.round(bytes * deadPerByte))

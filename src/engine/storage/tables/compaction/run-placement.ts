@@ -4,7 +4,7 @@
  */
 
 import { sumOf } from '../../../../base/collections/sum.ts'
-import type { TableManifest, TableRow } from '../table-manifest.ts'
+import type { ManifestEntry, TableManifest } from '../table-manifest.ts'
 import { partitionBytes, type StatsById, statsOf } from '../table-stats.ts'
 import { compactionDefaults } from './compaction-parameters.ts'
 
@@ -14,8 +14,8 @@ const flushSequenceMin = 2 ** 32
 const flushedRunBytes = 64 * 1024
 
 /** Returns the sequence of a table that is newer than all others. */
-export function sequenceOfFlush(rows: TableManifest): number {
-  return Math.max(flushSequenceMin, rows.newestSequence + 1)
+export function sequenceOfFlush(manifest: TableManifest): number {
+  return Math.max(flushSequenceMin, manifest.newestSequence + 1)
 }
 
 /**
@@ -24,14 +24,15 @@ export function sequenceOfFlush(rows: TableManifest): number {
  * it. But it goes on top of much data, which would otherwise be rewritten for every few tables
  * below it.
  */
-export function sequenceOfIngested(rows: TableManifest, stats: StatsById, partition: number): number {
+export function sequenceOfIngested(manifest: TableManifest, stats: StatsById, partition: number): number {
   const { runsLate, sliceBytesMax } = compactionDefaults
-  const stack = rows.rowsOf(partition)
-  const flushed = stack.filter((row) => !isBelowFlushes(row))
-  const flushedBytes = sumOf(flushed.map((row) => partitionBytes(statsOf(stats, row), partition)))
-  if (stack.length - flushed.length >= runsLate || flushedBytes > sliceBytesMax) return sequenceOfFlush(rows)
-  // Below the rows of all partitions, because the output of a running compaction may span this one.
-  return Math.min(flushSequenceMin, rows.oldestSequence) - 1
+  const stack = manifest.stackOf(partition)
+  const flushed = stack.filter((entry) => !isBelowFlushes(entry))
+  const flushedBytes = sumOf(flushed.map((entry) => partitionBytes(statsOf(stats, entry), partition)))
+  if (stack.length - flushed.length >= runsLate || flushedBytes > sliceBytesMax) return sequenceOfFlush(manifest)
+  // Below the entries of all partitions, because the output of a running compaction may span this
+  // one.
+  return Math.min(flushSequenceMin, manifest.oldestSequence) - 1
 }
 
 /**
@@ -43,6 +44,6 @@ export function levelOfIngested(bytes: number): number {
 }
 
 /** Whether a run has only the records of growing tables. */
-export function isBelowFlushes({ sequence }: TableRow): boolean {
+export function isBelowFlushes({ sequence }: ManifestEntry): boolean {
   return sequence < flushSequenceMin
 }

@@ -14,7 +14,7 @@ import { RangeProbe } from '../format/range-filter.ts'
 import { clip, type PartitionRange, partitionsOf } from '../partition-range.ts'
 import type { ReadTables } from '../reads/table-reads.ts'
 import type { Damage } from '../table-health.ts'
-import type { TableManifest, TableRow } from '../table-manifest.ts'
+import type { ManifestEntry, TableManifest } from '../table-manifest.ts'
 import { rangeBytes, type StatsById } from '../table-stats.ts'
 import { compactionDefaults } from './compaction-parameters.ts'
 import { type Compaction, fullCompaction } from './compaction-policy.ts'
@@ -37,7 +37,7 @@ export type RewrittenPartitions = {
   }
 }
 
-export type TableRewritesOptions = Pick<ReadTables, 'rows' | 'open' | 'health'> & {
+export type TableRewritesOptions = Pick<ReadTables, 'manifest' | 'open' | 'health'> & {
   readonly stats: StatsById
   readonly partitions: RewrittenPartitions
   /** Whether a table may have records of a partition, or only those of `probe`. */
@@ -59,8 +59,8 @@ export class TableRewrites {
   #readySinceMs = 0
   /** The next rewrite starts at this partition if it can, so a failing range cannot block others. */
   #firstChoice = 0
-  /** The last rows whose tables all had a leaf index. */
-  #indexedRows: TableManifest | undefined
+  /** The last manifest whose tables all had a leaf index. */
+  #indexedManifest: TableManifest | undefined
   /** Partitions that do not fit into a table together with a leaf index. They are tried once per start. */
   readonly #tooLarge = new Set<number>()
 
@@ -82,12 +82,13 @@ export class TableRewrites {
   }
 
   /**
-   * Returns the dropped partitions that need no `drop` compaction, only the removal of their rows.
-   * Their tables have no hints to keep and no recorded damage to narrow, and are not growing.
+   * Returns the dropped partitions that need no `drop` compaction, only the removal of their
+   * entries. Their tables have no hints to keep and no recorded damage to narrow, and are not
+   * growing.
    */
   removablePartitions(): number[] {
-    const { rows, stats, partitions, hasAnyOf } = this.#options
-    const growing = rows().rows.filter(({ tableId }) => stats.get(tableId)!.isGrowing)
+    const { manifest, stats, partitions, hasAnyOf } = this.#options
+    const growing = manifest().entries.filter(({ tableId }) => stats.get(tableId)!.isGrowing)
     const excluded = new Set([...this.damagedPartitions(), ...growing.flatMap(partitionsOf)])
     const hints = new RangeProbe(hintBucketId, { low: noBytes, high: undefined })
     return partitions.dropped.inTables.filter((each) => hasAnyOf(each) && !hasAnyOf(each, hints) && !excluded.has(each))
@@ -95,18 +96,18 @@ export class TableRewrites {
 
   /** Returns the partitions with known damage in one of their tables. */
   damagedPartitions(): number[] {
-    const { health, rows } = this.#options
-    return [...new Set(health.damagedRanges(rows()).flatMap(partitionsOf))]
+    const { health, manifest } = this.#options
+    return [...new Set(health.damagedRanges(manifest()).flatMap(partitionsOf))]
   }
 
   /** Returns the damage that is left in the compaction's input tables, in partitions outside its range. */
   leftBehind(range: Compaction): { readonly tableId: string; readonly left: readonly Damage[] }[] {
-    const { health, rows } = this.#options
+    const { health, manifest } = this.#options
     return [...new Set(range.inputs.map(({ tableId }) => tableId))].flatMap((tableId) => {
-      const own = rows().rows.filter((row) => row.tableId === tableId)
-      const rest = own.flatMap((row: TableRow) => [
-        { firstPartition: row.firstPartition, endPartition: Math.min(row.endPartition, range.firstPartition) },
-        { firstPartition: Math.max(row.firstPartition, range.endPartition), endPartition: row.endPartition },
+      const own = manifest().entries.filter((entry) => entry.tableId === tableId)
+      const rest = own.flatMap((entry: ManifestEntry) => [
+        { firstPartition: entry.firstPartition, endPartition: Math.min(entry.endPartition, range.firstPartition) },
+        { firstPartition: Math.max(entry.firstPartition, range.endPartition), endPartition: entry.endPartition },
       ])
       const isLeft = rest.some((part) => part.firstPartition < part.endPartition)
       const damage = health.damageOf(tableId)
@@ -120,7 +121,7 @@ export class TableRewrites {
    * hints. Adjacent partitions are compacted together.
    */
   #dropping(): Compaction | undefined {
-    const { rows, stats, hasAnyOf, partitions } = this.#options
+    const { manifest, stats, hasAnyOf, partitions } = this.#options
     const dropped = new Set(partitions.dropped.inTables)
     for (const partition of dropped) {
       if (!hasAnyOf(partition)) {
@@ -129,7 +130,7 @@ export class TableRewrites {
       }
       let endPartition = partition + 1
       while (dropped.has(endPartition)) endPartition++
-      return fullCompaction('drop', rows().rows, stats, { firstPartition: partition, endPartition })
+      return fullCompaction('drop', manifest().entries, stats, { firstPartition: partition, endPartition })
     }
     return undefined
   }
@@ -146,17 +147,24 @@ export class TableRewrites {
     const damaged = new Set(this.damagedPartitions())
     const ready = [...salvageable].filter((partition) => damaged.has(partition)).sort((a, b) => a - b)
     if (ready.length < damaged.size && monotonicMs - this.#readySinceMs < groupDelayMs) return undefined
-    const [rows, { stats }] = [this.#options.rows(), this.#options]
+    const [manifest, { stats }] = [this.#options.manifest(), this.#options]
     for (const first of [...ready.filter((partition) => partition >= this.#firstChoice), ...ready]) {
       let last = first
       let bytes = this.#sizeOfPartition(first)
-      for (let next = first + 1; next < rows.endPartition && (!damaged.has(next) || salvageable.has(next)); next++) {
+      for (
+        let next = first + 1;
+        next < manifest.endPartition && (!damaged.has(next) || salvageable.has(next));
+        next++
+      ) {
         bytes += this.#sizeOfPartition(next)
         if (bytes > compactionDefaults.sliceBytesMin) break
         if (damaged.has(next)) last = next
       }
-      const compaction = fullCompaction('salvage', rows.rows, stats, { firstPartition: first, endPartition: last + 1 })
-      if (freeBytes === undefined || compactionSpaceBytes(compaction, rows, stats) <= freeBytes) return compaction
+      const compaction = fullCompaction('salvage', manifest.entries, stats, {
+        firstPartition: first,
+        endPartition: last + 1,
+      })
+      if (freeBytes === undefined || compactionSpaceBytes(compaction, manifest, stats) <= freeBytes) return compaction
     }
     return undefined
   }
@@ -167,12 +175,12 @@ export class TableRewrites {
    */
   #indexing(freeBytes: number | undefined): Compaction | undefined {
     const { open, stats, partitions } = this.#options
-    const rows = this.#options.rows()
-    if (!partitions.dotSets.isAnyTracked || rows === this.#indexedRows) return undefined
-    const lacking = rows.rows.filter(
+    const manifest = this.#options.manifest()
+    if (!partitions.dotSets.isAnyTracked || manifest === this.#indexedManifest) return undefined
+    const lacking = manifest.entries.filter(
       ({ tableId }) => !hasLeafIndex(open.get(tableId)!.meta) && !stats.get(tableId)!.isGrowing,
     )
-    if (lacking.length === 0) this.#indexedRows = rows
+    if (lacking.length === 0) this.#indexedManifest = manifest
     const wanted = new Set(lacking.flatMap(partitionsOf)).difference(
       this.#tooLarge.union(new Set(this.damagedPartitions())),
     )
@@ -185,16 +193,16 @@ export class TableRewrites {
       bytes += this.#sizeOfPartition(endPartition)
       if (bytes > bytesMax) break
     }
-    const compaction = fullCompaction('index', rows.rows, stats, { firstPartition, endPartition })
-    if (freeBytes === undefined || compactionSpaceBytes(compaction, rows, stats) <= freeBytes) return compaction
+    const compaction = fullCompaction('index', manifest.entries, stats, { firstPartition, endPartition })
+    if (freeBytes === undefined || compactionSpaceBytes(compaction, manifest, stats) <= freeBytes) return compaction
     this.#firstChoice = endPartition
     return undefined
   }
 
   #sizeOfPartition(partition: number): number {
-    const { rows, stats } = this.#options
-    return rows()
-      .rowsOf(partition)
+    const { manifest, stats } = this.#options
+    return manifest()
+      .stackOf(partition)
       .reduce((sum, { tableId }) => sum + rangeBytes(stats.get(tableId)!, partition, partition + 1), 0)
   }
 }

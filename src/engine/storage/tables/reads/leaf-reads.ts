@@ -13,7 +13,7 @@ import { damagedTable } from './table-finder.ts'
 import { hasBlocks, indicesOf, type ReadTables } from './table-reads.ts'
 import type { OpenTable } from './table-view.ts'
 
-export type LeafTables = Pick<ReadTables, 'rows' | 'open' | 'health' | 'actors' | 'crc32'> & {
+export type LeafTables = Pick<ReadTables, 'manifest' | 'open' | 'health' | 'actors' | 'crc32'> & {
   /** Called when a read fails because this table has no leaf index yet. */
   readonly needsLeafIndex: (tableId: string) => void
 }
@@ -49,9 +49,9 @@ export class LeafReads {
 
   /** Returns the number of entries that the tables have of a partition, also of replaced records. */
   entriesOf(partition: number): number {
-    const { rows, open } = this.#tables
+    const { manifest, open } = this.#tables
     let entries = 0
-    for (const { tableId } of rows().rowsOf(partition)) {
+    for (const { tableId } of manifest().stackOf(partition)) {
       const { file, meta } = open.get(tableId)!
       if (file !== undefined && hasLeafIndex(meta)) entries += new LeafIndex(meta, partition).entries
     }
@@ -96,9 +96,9 @@ export function positionOfLeaf(leaves: Uint16Array, leaf: number): number {
  * Returns the tables that have entries of a partition, newest first. It never leaves out a table
  * that it cannot use, because repair takes a missing key for a deleted one.
  */
-function sourcesOf({ rows, open, health, needsLeafIndex }: LeafTables, partition: number): Source[] {
+function sourcesOf({ manifest, open, health, needsLeafIndex }: LeafTables, partition: number): Source[] {
   const sources: Source[] = []
-  for (const { tableId } of rows().rowsOf(partition)) {
+  for (const { tableId } of manifest().stackOf(partition)) {
     const table = open.get(tableId)!
     const { file, meta } = table
     if (file === undefined) throw damagedTable(table.tableId.low)

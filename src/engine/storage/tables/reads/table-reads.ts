@@ -23,7 +23,7 @@ import { SeekingSource } from './table-sources.ts'
 import type { OpenTable, TableView } from './table-view.ts'
 
 export type ReadTables = StorageTools & {
-  readonly rows: () => TableManifest
+  readonly manifest: () => TableManifest
   readonly open: ReadonlyMap<string, OpenTable>
   readonly view: TableView
   readonly finder: TableFinder
@@ -79,8 +79,8 @@ export class TableReads {
 
   /** Tests only the filters. False: no table has a record in this partition, or none of `probe`. */
   mayHaveKeys(partition: number, probe?: RangeProbe): boolean {
-    const { rows, open } = this.#tables
-    for (const { tableId } of rows().rowsOf(partition)) {
+    const { manifest, open } = this.#tables
+    for (const { tableId } of manifest().stackOf(partition)) {
       const { file, meta } = open.get(tableId)!
       if (file === undefined || isNeeded(meta, partition, probe)) return true
     }
@@ -112,7 +112,7 @@ export class TableReads {
       if (--left === 0) done(fetched)
     }
     const parts: (PagePart & { readonly tableId: string; readonly table: OpenTable })[] = []
-    for (const { tableId } of this.#tables.rows().rowsOf(partition)) {
+    for (const { tableId } of this.#tables.manifest().stackOf(partition)) {
       const table = this.#tables.open.get(tableId)!
       const { meta } = table
       if (table.file === undefined || !isNeeded(meta, partition, probe)) continue
@@ -147,10 +147,10 @@ export class TableReads {
    */
   sourcesOf(partition: number, bucketId: number, key: Uint8Array, options: SourceOptions = {}): MergeInput[] {
     const { reads, memory, isReverse = false } = options
-    const { rows, open, crc32, codec, health, actors } = this.#tables
+    const { manifest, open, crc32, codec, health, actors } = this.#tables
     const probe = options.bounds && new RangeProbe(bucketId, options.bounds)
     const inputs: MergeInput[] = []
-    for (const { tableId } of rows().rowsOf(partition)) {
+    for (const { tableId } of manifest().stackOf(partition)) {
       const table = open.get(tableId)!
       if (table.file === undefined) throw damagedTable(table.tableId.low)
       const { meta } = table
@@ -184,9 +184,9 @@ export class TableReads {
 
   /** Returns the id of a partition's newest table whose filter has a key. `hash` uses `filterSeed`. */
   newestWith(partition: number, bucketId: number, key: Uint8Array, hash: KeyHash): string | undefined {
-    const { rows, open } = this.#tables
-    if (partition < rows().firstPartition || partition >= rows().endPartition) return undefined
-    for (const { tableId } of rows().rowsOf(partition)) {
+    const { manifest, open } = this.#tables
+    if (partition < manifest().firstPartition || partition >= manifest().endPartition) return undefined
+    for (const { tableId } of manifest().stackOf(partition)) {
       const { file, meta } = open.get(tableId)!
       if (file === undefined || !metaMayContain(meta, 0, hash.low, hash.high)) continue
       if (!isJoined(meta)) return tableId
@@ -197,8 +197,8 @@ export class TableReads {
 
   /** Whether the index of a table lists records of a partition. */
   hasBlocksOf(partition: number): boolean {
-    const { rows, open } = this.#tables
-    const stack = rows().rowsOf(partition)
+    const { manifest, open } = this.#tables
+    const stack = manifest().stackOf(partition)
     return stack.some(({ tableId }) => {
       const table = open.get(tableId)!
       return table.file !== undefined && hasBlocks(table.meta, partition)

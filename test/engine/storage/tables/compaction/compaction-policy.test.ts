@@ -19,9 +19,9 @@ import type { PartitionRange } from '../../../../../src/engine/storage/tables/pa
 import { type PurgeTimes, purgeShareUnit } from '../../../../../src/engine/storage/tables/purge-times.ts'
 import {
   decodeRow,
+  type ManifestEntry,
   rowEdits,
   TableManifest,
-  type TableRow,
 } from '../../../../../src/engine/storage/tables/table-manifest.ts'
 import {
   bandCountOf,
@@ -35,7 +35,7 @@ import { CompactionThrottle } from '../../../../../src/threads/compaction-thrott
 import { fc } from '../../../../support/property.ts'
 import { scale } from '../../../../tier.ts'
 import { defaultStats } from '../default-stats.ts'
-import { tablesWithoutRows } from '../tables-without-rows.ts'
+import { tablesWithoutEntries } from '../tables-without-entries.ts'
 
 const valueRecordBytes = 140
 const tombstoneBytes = 40
@@ -74,12 +74,12 @@ type Content = { readonly stats: TableStats; readonly cells: readonly Uint32Arra
 type Job = { readonly compaction: Compaction; readonly outputs: readonly Content[]; bytesLeft: number }
 
 /**
- * Simulates a shard under load, record by record. Rows and policy are real. Tables are sorted
+ * Simulates a shard under load, record by record. Entries and policy are real. Tables are sorted
  * arrays of keys. Compactions write at a given rate beside the flushes. Time is measured in bytes
  * that compactions could have written.
  */
 class SimulatedShard {
-  rows: TableManifest
+  manifest: TableManifest
   readonly contents = new Map<string, Content>()
   readonly stats = new Map<string, TableStats>()
   measures = SimulatedShard.#noMeasures()
@@ -93,7 +93,7 @@ class SimulatedShard {
 
   constructor(options: LoadOptions) {
     this.#options = options
-    this.rows = TableManifest.empty({ firstPartition: 0, endPartition: options.partitions })
+    this.manifest = TableManifest.empty({ firstPartition: 0, endPartition: options.partitions })
     this.#state = new Uint8Array(options.keys)
   }
 
@@ -121,7 +121,7 @@ class SimulatedShard {
     const steps = 8
     const seconds = (keys.length * valueRecordBytes) / bytesPerSecond / steps
     for (let step = 0; step < steps; step++) {
-      const signals = { debt: debt(this.rows, this.stats, this.#options.parameters), slowReads: 1000, lateMs: 0 }
+      const signals = { debt: debt(this.manifest, this.stats, this.#options.parameters), slowReads: 1000, lateMs: 0 }
       const rate = this.#throttle.next(signals).bytesPerSecond || 512e6
       // The rate covers reads and writes.
       this.#work((rate / 2) * seconds)
@@ -170,8 +170,8 @@ class SimulatedShard {
     )
     assert.ok(table !== undefined)
     const { firstPartition, endPartition, tableId } = table.stats
-    const row = { tableId, sequence: this.rows.newestSequence + 1, level: 0, firstPartition, endPartition }
-    this.rows = this.rows.apply({ remove: [], add: [{ row, stats: table.stats }] })
+    const entry = { tableId, sequence: this.manifest.newestSequence + 1, level: 0, firstPartition, endPartition }
+    this.manifest = this.manifest.apply({ remove: [], add: [{ entry, stats: table.stats }] })
     this.#add(table)
     this.measures.flushBytes += table.stats.fileBytes
     this.#poll()
@@ -181,13 +181,13 @@ class SimulatedShard {
     let runs = 0
     let covered = 0
     for (let partition = 0; partition < this.#options.partitions; partition++) {
-      const { length } = this.rows.rowsOf(partition)
+      const { length } = this.manifest.stackOf(partition)
       runs += length
       if (length > 0) covered++
       this.measures.runsMost = Math.max(this.measures.runsMost, length)
     }
     this.#runs = covered === 0 ? 0 : runs / covered
-    this.measures.debtMost = Math.max(this.measures.debtMost, debt(this.rows, this.stats, this.#options.parameters))
+    this.measures.debtMost = Math.max(this.measures.debtMost, debt(this.manifest, this.stats, this.#options.parameters))
   }
 
   /** Runs compactions until they have written `bytes`. In an idle shard, runs them until nothing is left. */
@@ -201,7 +201,7 @@ class SimulatedShard {
           newestSequence: compaction.outputSequence,
         }))
         const picked = pickCompaction(
-          this.rows,
+          this.manifest,
           this.stats,
           { busy, isIdle, horizonMsOf: () => nowMs },
           this.#options.parameters,
@@ -233,9 +233,9 @@ class SimulatedShard {
     let held = 0
     for (let partition = compaction.firstPartition; partition < compaction.endPartition; partition++) {
       let merged = new Uint32Array(0)
-      for (const row of compaction.inputs) {
-        if (partition < row.firstPartition || partition >= row.endPartition) continue
-        merged = mergeKeys(merged, this.contents.get(row.tableId)!.cells[partition]!)
+      for (const entry of compaction.inputs) {
+        if (partition < entry.firstPartition || partition >= entry.endPartition) continue
+        merged = mergeKeys(merged, this.contents.get(entry.tableId)!.cells[partition]!)
       }
       cells[partition] = compaction.isLast ? merged.filter((key) => (key & 1) === 0) : merged
       held += cells[partition]!.length
@@ -250,9 +250,9 @@ class SimulatedShard {
     const { outputSequence: sequence, outputLevel: level } = compaction
     const add = outputs.map(({ stats }) => {
       const { tableId, firstPartition, endPartition } = stats
-      return { row: { tableId, sequence, level, firstPartition, endPartition }, stats }
+      return { entry: { tableId, sequence, level, firstPartition, endPartition }, stats }
     })
-    this.rows = this.rows.apply({ remove: compaction.inputs, add })
+    this.manifest = this.manifest.apply({ remove: compaction.inputs, add })
     for (const table of outputs) {
       this.#add(table)
       this.measures.compactionBytes += table.stats.fileBytes
@@ -260,7 +260,7 @@ class SimulatedShard {
     this.measures.compactions++
     this.measures.inputMost = Math.max(this.measures.inputMost, compaction.inputBytes)
     this.measures.fileBytesMost = Math.max(this.measures.fileBytesMost, this.fileBytes)
-    for (const tableId of tablesWithoutRows(this.stats.keys(), [this.rows])) {
+    for (const tableId of tablesWithoutEntries(this.stats.keys(), [this.manifest])) {
       this.stats.delete(tableId)
       this.contents.delete(tableId)
     }
@@ -423,7 +423,7 @@ test('CompactionPolicy: loading, overwriting and deleting uniform keys meets the
   const again = measure(shard, 'overwrite again', () => shard.write(shard.draws(options.keys), false), report)
   assert.ok(again.amplification + again.settling <= 8)
   const deletion = measure(shard, 'delete all', () => shard.write(shard.permutation(), true), report)
-  assert.deepEqual([deletion.fileBytes, deletion.liveBytes, shard.rows.rows.length], [0, 0, 0])
+  assert.deepEqual([deletion.fileBytes, deletion.liveBytes, shard.manifest.entries.length], [0, 0, 0])
   for (const phase of [load, overwrite, again, deletion]) {
     assert.ok(phase.runsMost <= 10 && phase.runsMean <= 6)
     assert.ok(phase.fileBytes <= 1.3 * phase.liveBytes)
@@ -519,7 +519,7 @@ for (const writes of ['new keys', 'overwrites']) {
     }
     let estimates = 0
     const horizonMsOf = (): number => 0 * estimates++
-    assert.equal(pickCompaction(shard.rows, shard.stats, { ...idle, horizonMsOf }), undefined)
+    assert.equal(pickCompaction(shard.manifest, shard.stats, { ...idle, horizonMsOf }), undefined)
     assert.ok(estimates <= 512, 'A choice estimates each partition once')
   })
 }
@@ -598,11 +598,11 @@ test('CompactionPolicy: a shard that lacks some partitions compacts no more than
   }
 })
 
-type Table = { readonly row: TableRow; readonly stats: TableStats }
+type Table = { readonly entry: ManifestEntry; readonly stats: TableStats }
 
 /** Creates a table with `bytesPerPartition` in every partition and records of 10 bytes. */
-function tableOf(row: TableRow, bytesPerPartition: number, changes: Partial<TableStats> = {}): Table {
-  const { tableId, firstPartition, endPartition } = row
+function tableOf(entry: ManifestEntry, bytesPerPartition: number, changes: Partial<TableStats> = {}): Table {
+  const { tableId, firstPartition, endPartition } = entry
   const partitions = endPartition - firstPartition
   const bandBytes = new Array<number>(bandCountOf(partitions)).fill(bytesPerPartition)
   assert.equal(bandBytes.length, partitions, 'One band for each partition')
@@ -617,22 +617,22 @@ function tableOf(row: TableRow, bytesPerPartition: number, changes: Partial<Tabl
     bandBytes,
     ...changes,
   }
-  return { row, stats }
+  return { entry, stats }
 }
 
-/** Returns the rows and stats of `tables` in a shard of 16 partitions. */
-function shardOf(tables: readonly Table[]): { rows: TableManifest; stats: Map<string, TableStats> } {
+/** Returns the entries and stats of `tables` in a shard of 16 partitions. */
+function shardOf(tables: readonly Table[]): { manifest: TableManifest; stats: Map<string, TableStats> } {
   const range = { firstPartition: 0, endPartition: 16 }
   return {
-    rows: TableManifest.from(
+    manifest: TableManifest.from(
       range,
-      tables.map(({ row }) => row),
+      tables.map(({ entry }) => entry),
     ),
     stats: new Map(tables.map(({ stats }) => [stats.tableId, stats])),
   }
 }
 
-function rowOf(name: number, level = 0, firstPartition = 0, endPartition = 16): TableRow {
+function entryOf(name: number, level = 0, firstPartition = 0, endPartition = 16): ManifestEntry {
   return { tableId: idOf(name), sequence: name, level, firstPartition, endPartition }
 }
 
@@ -642,7 +642,7 @@ const inputsOf = (compaction: Compaction | undefined): number[] =>
 
 /** Creates a stack of equal flushes over all partitions. `levels` starts with the oldest. */
 function stackOf(levels: readonly number[], changes: Partial<TableStats> = {}): ReturnType<typeof shardOf> {
-  return shardOf(levels.map((level, index) => tableOf(rowOf(index + 1, level), 10, index === 0 ? {} : changes)))
+  return shardOf(levels.map((level, index) => tableOf(entryOf(index + 1, level), 10, index === 0 ? {} : changes)))
 }
 
 test('CompactionPolicy: compacts a stack with too many runs by the binomial schedule', () => {
@@ -660,8 +660,8 @@ test('CompactionPolicy: compacts a stack with too many runs by the binomial sche
     [[3, 2, 1, 1, 1, 0, 0, 0, 0], [9, 8, 7, 6], 1],
   ]
   for (const [levels, inputs, level] of cases) {
-    const { rows, stats } = stackOf(levels)
-    const picked = pickCompaction(rows, stats, atWork)
+    const { manifest, stats } = stackOf(levels)
+    const picked = pickCompaction(manifest, stats, atWork)
     assert.deepEqual(inputsOf(picked), inputs, String(levels))
     if (picked === undefined) continue
     assert.equal(picked.outputLevel, level, String(levels))
@@ -674,57 +674,63 @@ test('CompactionPolicy: compacts a stack with too many runs by the binomial sche
 })
 
 test('CompactionPolicy: slices compactions at partition boundaries; a large partition is its own slice', () => {
-  const { rows, stats } = stackOf([0, 0, 0, 0, 0, 0])
+  const { manifest, stats } = stackOf([0, 0, 0, 0, 0, 0])
   const slice = { ...small, sliceBytesMax: 300 }
-  const first = pickCompaction(rows, stats, atWork, slice)!
+  const first = pickCompaction(manifest, stats, atWork, slice)!
   assert.deepEqual([first.firstPartition, first.endPartition, first.inputBytes], [0, 5, 300])
-  const second = pickCompaction(rows, stats, { ...atWork, busy: [first] }, slice)!
+  const second = pickCompaction(manifest, stats, { ...atWork, busy: [first] }, slice)!
   assert.deepEqual([second.firstPartition, second.endPartition], [5, 10])
-  const alone = pickCompaction(rows, stats, atWork, { ...small, sliceBytesMax: 10 })!
+  const alone = pickCompaction(manifest, stats, atWork, { ...small, sliceBytesMax: 10 })!
   assert.deepEqual([alone.firstPartition, alone.endPartition], [0, 1])
-  assert.ok(alone.inputs.every((row) => row.firstPartition === 0 && row.endPartition === 1))
+  assert.ok(alone.inputs.every((entry) => entry.firstPartition === 0 && entry.endPartition === 1))
   // All partitions are being compacted.
-  assert.equal(pickCompaction(rows, stats, { ...atWork, busy: [{ firstPartition: 0, endPartition: 16 }] }), undefined)
+  assert.equal(
+    pickCompaction(manifest, stats, { ...atWork, busy: [{ firstPartition: 0, endPartition: 16 }] }),
+    undefined,
+  )
 })
 
 test('CompactionPolicy: extends a small compaction to neighbouring partitions that are not busy', () => {
   // Only partitions 4 to 6 have enough dead data. Another compaction uses partition 12.
-  const tables = [tableOf(rowOf(1, 1), 10), tableOf(rowOf(2, 0, 4, 7), 10, { deadBytes: 30 })]
-  const { rows, stats } = shardOf(tables)
+  const tables = [tableOf(entryOf(1, 1), 10), tableOf(entryOf(2, 0, 4, 7), 10, { deadBytes: 30 })]
+  const { manifest, stats } = shardOf(tables)
   const state = { ...atWork, busy: [{ firstPartition: 12, endPartition: 13 }] }
   const rangeFor = (sliceBytesMin: number): number[] => {
-    const picked = pickCompaction(rows, stats, state, { ...small, sliceBytesMin })!
+    const picked = pickCompaction(manifest, stats, state, { ...small, sliceBytesMin })!
     assert.deepEqual([picked.reason, picked.isLast], ['dead', true])
     return [picked.firstPartition, picked.endPartition, picked.inputBytes]
   }
   assert.deepEqual(rangeFor(0), [4, 7, 60])
   assert.deepEqual(rangeFor(60), [4, 7, 60])
-  assert.deepEqual(rangeFor(75), [4, 12, 110], 'A span of neighbours is not cut')
+  assert.deepEqual(rangeFor(75), [4, 12, 110], 'A partition range is not cut')
   assert.deepEqual(rangeFor(1000), [0, 12, 150])
 })
 
 test('CompactionPolicy: compacts newer runs above a running compaction once there are too many', () => {
   const levels = [2, 1, 1, 0, 0, 0, 0]
-  const { rows, stats } = stackOf(levels)
+  const { manifest, stats } = stackOf(levels)
   const below = { firstPartition: 0, endPartition: 16, newestSequence: 3 }
-  const picked = pickCompaction(rows, stats, { ...atWork, busy: [below] })!
+  const picked = pickCompaction(manifest, stats, { ...atWork, busy: [below] })!
   assert.deepEqual([inputsOf(picked), picked.isLast, picked.outputSequence], [[7, 6, 5, 4], false, 7])
-  assert.equal(pickCompaction(rows, stats, { ...atWork, busy: [{ ...below, newestSequence: 4 }] }), undefined)
-  assert.equal(pickCompaction(rows, stats, { ...atWork, busy: [{ firstPartition: 0, endPartition: 16 }] }), undefined)
+  assert.equal(pickCompaction(manifest, stats, { ...atWork, busy: [{ ...below, newestSequence: 4 }] }), undefined)
+  assert.equal(
+    pickCompaction(manifest, stats, { ...atWork, busy: [{ firstPartition: 0, endPartition: 16 }] }),
+    undefined,
+  )
   // Half of the partitions are free. One compaction does not mix them with those above a running
   // compaction.
   const half = { ...below, endPartition: 8 }
-  const above = pickCompaction(rows, stats, { ...atWork, busy: [half] })!
+  const above = pickCompaction(manifest, stats, { ...atWork, busy: [half] })!
   assert.deepEqual([above.firstPartition, above.endPartition, inputsOf(above)], [0, 8, [7, 6, 5, 4]])
-  const beside = pickCompaction(rows, stats, { ...atWork, busy: [half, { ...half, newestSequence: 7 }] })!
+  const beside = pickCompaction(manifest, stats, { ...atWork, busy: [half, { ...half, newestSequence: 7 }] })!
   assert.deepEqual([beside.firstPartition, beside.endPartition], [8, 16])
 })
 
 test('CompactionPolicy: compacts the whole stack once a quarter of it is dead', () => {
   // Four runs of 160 bytes. `deadBytes` applies to each of the three newer ones.
   const dead = (deadBytes: number) => stackOf([3, 2, 1, 0], { deadBytes })
-  const reason = (state: CompactionState, { rows, stats }: ReturnType<typeof stackOf>): string | undefined => {
-    const picked = pickCompaction(rows, stats, state)
+  const reason = (state: CompactionState, { manifest, stats }: ReturnType<typeof stackOf>): string | undefined => {
+    const picked = pickCompaction(manifest, stats, state)
     if (picked !== undefined)
       assert.deepEqual([inputsOf(picked), picked.isLast, picked.outputLevel], [[4, 3, 2, 1], true, 3])
     return picked?.reason
@@ -735,15 +741,15 @@ test('CompactionPolicy: compacts the whole stack once a quarter of it is dead', 
   assert.equal(reason(atWork, stackOf([3, 2, 1, 0], { purgeTimes: purgeable(0.34) })), 'dead')
   assert.equal(reason(atWork, stackOf([3, 2, 1, 0], { purgeTimes: purgeable(0.33) })), undefined)
   // The records that the oldest run replaced no longer exist.
-  const alone = shardOf([tableOf(rowOf(1, 3), 10, { deadBytes: 160 })])
-  assert.equal(pickCompaction(alone.rows, alone.stats, idle), undefined)
+  const alone = shardOf([tableOf(entryOf(1, 3), 10, { deadBytes: 160 })])
+  assert.equal(pickCompaction(alone.manifest, alone.stats, idle), undefined)
 })
 
 test('CompactionPolicy: an idle shard compacts runs unless each is over four times those above it', () => {
   const stack = (bytes: readonly number[], changes: Partial<TableStats> = {}) =>
-    shardOf(bytes.map((each, index) => tableOf(rowOf(index + 1, 0), each, index === 0 ? {} : changes)))
+    shardOf(bytes.map((each, index) => tableOf(entryOf(index + 1, 0), each, index === 0 ? {} : changes)))
   const picked = (tables: ReturnType<typeof shardOf>): number[] =>
-    inputsOf(pickCompaction(tables.rows, tables.stats, idle))
+    inputsOf(pickCompaction(tables.manifest, tables.stats, idle))
   assert.deepEqual(picked(stack([1000, 200, 40])), [])
   assert.deepEqual(picked(stack([1000, 200, 50])), [3, 2, 1])
   assert.deepEqual(picked(stack([1000, 100, 50])), [3, 2])
@@ -756,9 +762,9 @@ test('CompactionPolicy: an idle shard compacts runs unless each is over four tim
 
 test('CompactionPolicy: purges tombstones and expired records once the horizon has passed enough of them', () => {
   const purgeTimes = purgeable(0.32, [1000, 2000, 3000, 4000])
-  const { rows, stats } = shardOf([tableOf(rowOf(1, 2), 10, { purgeTimes }), tableOf(rowOf(2), 1)])
+  const { manifest, stats } = shardOf([tableOf(entryOf(1, 2), 10, { purgeTimes }), tableOf(entryOf(2), 1)])
   const pick = (state: CompactionState, horizonMs: number): Compaction | undefined =>
-    pickCompaction(rows, stats, { ...state, horizonMsOf: () => horizonMs })
+    pickCompaction(manifest, stats, { ...state, horizonMsOf: () => horizonMs })
   assert.equal(pick(idle, 0), undefined, 'another replica may still need them')
   assert.equal(pick(idle, 2000), undefined, 'too few bytes are due')
   const picked = pick(idle, 2001)
@@ -777,8 +783,11 @@ test('CompactionPolicy: rewrites tables with many records of deleted buckets, so
   })
   const buckets = { live: new Set([1]), below: 3 }
   const pick = (old: number, young: number, state: CompactionState): Compaction | undefined => {
-    const { rows, stats } = shardOf([tableOf(rowOf(1, 2), 10, counted(old)), tableOf(rowOf(2), 1, counted(young))])
-    return pickCompaction(rows, stats, { ...state, buckets })
+    const { manifest, stats } = shardOf([
+      tableOf(entryOf(1, 2), 10, counted(old)),
+      tableOf(entryOf(2), 1, counted(young)),
+    ])
+    return pickCompaction(manifest, stats, { ...state, buckets })
   }
   assert.equal(pick(1, 1, idle), undefined)
   assert.deepEqual([inputsOf(pick(2, 0, idle)), pick(2, 0, idle)?.reason], [[2, 1], 'settle'])
@@ -786,43 +795,48 @@ test('CompactionPolicy: rewrites tables with many records of deleted buckets, so
   assert.deepEqual([inputsOf(young), young?.reason, young?.isLast], [[2], 'rewrite', false])
   assert.equal(pick(2, 2, atWork), undefined)
   assert.deepEqual([inputsOf(pick(5, 0, atWork)), pick(5, 0, atWork)?.reason], [[2, 1], 'dead'])
-  const { rows, stats } = shardOf([tableOf(rowOf(1, 2), 10, counted(16))])
-  assert.equal(pickCompaction(rows, stats, { ...idle, buckets: { live: new Set([1, 2]), below: 3 } }), undefined)
-  assert.equal(pickCompaction(rows, stats, idle), undefined, 'Without a list of buckets, none counts as deleted')
+  const { manifest, stats } = shardOf([tableOf(entryOf(1, 2), 10, counted(16))])
+  assert.equal(pickCompaction(manifest, stats, { ...idle, buckets: { live: new Set([1, 2]), below: 3 } }), undefined)
+  assert.equal(pickCompaction(manifest, stats, idle), undefined, 'Without a list of buckets, none counts as deleted')
   const early = { live: new Set([1]), below: 2 }
   assert.equal(
-    pickCompaction(rows, stats, { ...idle, buckets: early }),
+    pickCompaction(manifest, stats, { ...idle, buckets: early }),
     undefined,
     'An unknown bucket may be a new one',
   )
-  assert.deepEqual(inputsOf(pickCompaction(rows, stats, { ...atWork, buckets })), [1])
+  assert.deepEqual(inputsOf(pickCompaction(manifest, stats, { ...atWork, buckets })), [1])
 })
 
 test('CompactionPolicy: when idle, rewrites a file if a fifth of it is no longer referenced', () => {
-  const large = tableOf(rowOf(1, 1), 100)
-  const other = tableOf(rowOf(2, 1, 0, 12), 100)
-  const { rows, stats } = shardOf([large, other])
-  const rest = rows.apply({ remove: [rowOf(1, 1, 0, 9)], add: [] })
+  const large = tableOf(entryOf(1, 1), 100)
+  const other = tableOf(entryOf(2, 1, 0, 12), 100)
+  const { manifest, stats } = shardOf([large, other])
+  const rest = manifest.apply({ remove: [entryOf(1, 1, 0, 9)], add: [] })
   const picked = pickCompaction(rest, stats, idle, { ...small, idleYoungShare: 10, sliceBytesMax: 6400 })
   assert.deepEqual([inputsOf(picked), picked?.firstPartition, picked?.endPartition], [[1], 9, 16])
   assert.equal(picked?.reason, 'rewrite')
   // Three nodes give this many partitions to a fourth one.
-  const fewer = rows.apply({ remove: [rowOf(1, 1, 0, 4)], add: [] })
+  const fewer = manifest.apply({ remove: [entryOf(1, 1, 0, 4)], add: [] })
   const parameters = { ...small, idleYoungShare: 10, sliceBytesMax: 6400 }
   assert.deepEqual(inputsOf(pickCompaction(fewer, stats, idle, parameters)), [1])
-  const most = rows.apply({ remove: [rowOf(1, 1, 0, 3)], add: [] })
+  const most = manifest.apply({ remove: [entryOf(1, 1, 0, 3)], add: [] })
   assert.equal(pickCompaction(most, stats, idle, parameters), undefined)
   assert.equal(pickCompaction(rest, stats, atWork, small), undefined)
   // The part of the file that another shard uses is not waste.
-  const half = TableManifest.from({ firstPartition: 9, endPartition: 16 }, [large.row])
+  const half = TableManifest.from({ firstPartition: 9, endPartition: 16 }, [large.entry])
   assert.equal(pickCompaction(half, stats, idle, small), undefined)
 })
 
 test('CompactionPolicy: counts keys deleted in memory as dead, and sizes slices without them', () => {
-  const { rows, stats } = shardOf([tableOf(rowOf(1, 1), 100)])
+  const { manifest, stats } = shardOf([tableOf(entryOf(1, 1), 100)])
   const large = { ...small, sliceBytesMax: 6400 }
   const pick = (hidden: number, parameters = large) =>
-    pickCompaction(rows, stats, { ...atWork, hiddenRecords: (partition) => (partition < 8 ? hidden : 0) }, parameters)
+    pickCompaction(
+      manifest,
+      stats,
+      { ...atWork, hiddenRecords: (partition) => (partition < 8 ? hidden : 0) },
+      parameters,
+    )
   assert.equal(pick(0), undefined)
   const all = pick(1000)!
   assert.deepEqual([all.reason, all.firstPartition, all.endPartition, all.isLast], ['dead', 0, 8, true])
@@ -846,12 +860,12 @@ test('CompactionPolicy: a small store is compacted once and then left alone', ()
   shard.write(shard.draws(300), false)
   assert.equal(shard.settle(), 1)
   assert.equal(shard.settle(Number.MAX_SAFE_INTEGER), 0)
-  assert.equal(shard.rows.runs, 1)
+  assert.equal(shard.manifest.runs, 1)
 })
 
 test('CompactionPolicy.deadBytesAfter() subtracts the bytes that a compaction saved', () => {
-  const { rows, stats } = stackOf([1, 1, 1, 0, 0, 0], { deadBytes: 100 })
-  const picked = pickCompaction(rows, stats, atWork, { ...compactionDefaults, deadShareMax: 10 })!
+  const { manifest, stats } = stackOf([1, 1, 1, 0, 0, 0], { deadBytes: 100 })
+  const picked = pickCompaction(manifest, stats, atWork, { ...compactionDefaults, deadShareMax: 10 })!
   assert.deepEqual([inputsOf(picked), picked.inputBytes], [[6, 5, 4], 480])
   assert.deepEqual(deadBytesAfter(picked, stats, [480]), [300])
   assert.deepEqual(deadBytesAfter(picked, stats, [300]), [120])
@@ -868,8 +882,8 @@ test('CompactionPolicy.deadBytesAfter() subtracts the bytes that a compaction sa
 
 test('CompactionPolicy.debt() rises evenly from 0 to 1, two runs below the maximum', () => {
   const debts = Array.from({ length: runsMax + 1 }, (_, runs) => {
-    const { rows, stats } = stackOf(new Array<number>(runs).fill(0))
-    return debt(rows, stats)
+    const { manifest, stats } = stackOf(new Array<number>(runs).fill(0))
+    return debt(manifest, stats)
   })
   const easy = compactionDefaults.runsWanted + compactionDefaults.runsLate
   // These few bytes are negligible: gigabytes may be pending.
@@ -879,15 +893,15 @@ test('CompactionPolicy.debt() rises evenly from 0 to 1, two runs below the maxim
     assert.ok(Math.abs(debts[runs + 1]! - debts[runs]! - 1 / (runsMax - 2 - easy)) < 1e-6)
   }
   const heavy = stackOf([0, 0, 0, 0, 0, 0, 0])
-  assert.equal(debt(heavy.rows, heavy.stats, { ...small, pendingBytesMax: 640 }), 0.5)
+  assert.equal(debt(heavy.manifest, heavy.stats, { ...small, pendingBytesMax: 640 }), 0.5)
 })
 
 test('CompactionPolicy.debt() follows the overwritten share of the data, whatever its size', () => {
   for (const unit of [1e6, 1e9]) {
     const debtOf = (bytes: number, deadBytes: number): number => {
-      const newer = tableOf(rowOf(2, 1), bytes * unit, { deadBytes: 16 * deadBytes * unit })
-      const { rows, stats } = shardOf([tableOf(rowOf(1, 2), 30 * unit), newer])
-      return Number(debt(rows, stats).toFixed(3))
+      const newer = tableOf(entryOf(2, 1), bytes * unit, { deadBytes: 16 * deadBytes * unit })
+      const { manifest, stats } = shardOf([tableOf(entryOf(1, 2), 30 * unit), newer])
+      return Number(debt(manifest, stats).toFixed(3))
     }
     assert.deepEqual([debtOf(10, 10), debtOf(18.125, 18.125), debtOf(26.25, 26.25)], [0, 0.5, 1])
     assert.equal(debtOf(30, 0), 0, 'New keys cause no debt')
@@ -896,17 +910,17 @@ test('CompactionPolicy.debt() follows the overwritten share of the data, whateve
 })
 
 test('CompactionPolicy: one compaction takes at most an eighth of a shard', () => {
-  const { rows, stats } = shardOf([tableOf(rowOf(1, 1), 8e6), tableOf(rowOf(2), 4e6, { deadBytes: 64e6 })])
-  assert.equal(pickCompaction(rows, stats, atWork)?.inputBytes, 24e6)
+  const { manifest, stats } = shardOf([tableOf(entryOf(1, 1), 8e6), tableOf(entryOf(2), 4e6, { deadBytes: 64e6 })])
+  assert.equal(pickCompaction(manifest, stats, atWork)?.inputBytes, 24e6)
 })
 
 test('CompactionPolicy: a small flush that deletes half of the large values starts a compaction', () => {
-  const values = tableOf(rowOf(1, 1), 100_000, { records: 1600 })
-  const { row, stats: flushed } = tableOf(rowOf(2), 2000, { records: 800, tombstones: 800 })
+  const values = tableOf(entryOf(1, 1), 100_000, { records: 1600 })
+  const { entry, stats: flushed } = tableOf(entryOf(2), 2000, { records: 800, tombstones: 800 })
   const deadBytes = deadBytesOfFlush(flushed, 1, shardOf([values]).stats)
   assert.equal(deadBytes, values.stats.fileBytes / 2)
-  const { rows, stats } = shardOf([values, { row, stats: { ...flushed, deadBytes } }])
-  assert.equal(pickCompaction(rows, stats, atWork)?.reason, 'dead')
+  const { manifest, stats } = shardOf([values, { entry, stats: { ...flushed, deadBytes } }])
+  assert.equal(pickCompaction(manifest, stats, atWork)?.reason, 'dead')
 })
 
 test('CompactionPolicy.debt() for runs and pending bytes never falls with another flush', () => {
@@ -927,10 +941,10 @@ test('CompactionPolicy.debt() for runs and pending bytes never falls with anothe
       const tables: Table[] = []
       let before = 0
       for (const [index, { first, partitions, bytes, dead, tombstones }] of list.entries()) {
-        const row = rowOf(index + 1, 0, first, Math.min(16, first + partitions))
-        tables.push(tableOf(row, bytes * 10, { deadBytes: dead, tombstones }))
-        const { rows, stats } = shardOf(tables)
-        const now = debt(rows, stats, parameters)
+        const entry = entryOf(index + 1, 0, first, Math.min(16, first + partitions))
+        tables.push(tableOf(entry, bytes * 10, { deadBytes: dead, tombstones }))
+        const { manifest, stats } = shardOf(tables)
+        const now = debt(manifest, stats, parameters)
         assert.ok(now >= before && now <= 1, `${before} before, ${now} after flush ${index}`)
         before = now
       }
@@ -961,7 +975,7 @@ const modelParameters: CompactionParameters = {
 
 /** Tables as plain lists of records, and the expected newest value of each key. */
 class ModelShard {
-  rows = TableManifest.empty({ firstPartition: 0, endPartition: modelPartitions })
+  manifest = TableManifest.empty({ firstPartition: 0, endPartition: modelPartitions })
   stats = new Map<string, TableStats>()
   readonly #records = new Map<string, readonly ModelRecord[]>()
   readonly #newest = new Map<string, number>()
@@ -999,9 +1013,9 @@ class ModelShard {
     this.check()
   }
 
-  /** Checks that a search through the rows, newest first, finds the last write of every key. */
+  /** Checks that a search through the entries, newest first, finds the last write of every key. */
   check(): void {
-    for (let partition = this.rows.firstPartition; partition < this.rows.endPartition; partition++) {
+    for (let partition = this.manifest.firstPartition; partition < this.manifest.endPartition; partition++) {
       for (let key = 0; key < 4; key++) {
         assert.equal(this.#search(partition, key), this.#newest.get(`${partition}/${key}`), `${partition}/${key}`)
       }
@@ -1009,7 +1023,7 @@ class ModelShard {
   }
 
   get #cells(): number {
-    return this.rows.rows.reduce((sum, row) => sum + row.endPartition - row.firstPartition, 0)
+    return this.manifest.entries.reduce((sum, entry) => sum + entry.endPartition - entry.firstPartition, 0)
   }
 
   /**
@@ -1018,14 +1032,14 @@ class ModelShard {
    */
   get #surplusRuns(): number {
     let surplus = 0
-    for (let partition = this.rows.firstPartition; partition < this.rows.endPartition; partition++) {
-      surplus += Math.max(0, this.rows.rowsOf(partition).length - 1)
+    for (let partition = this.manifest.firstPartition; partition < this.manifest.endPartition; partition++) {
+      surplus += Math.max(0, this.manifest.stackOf(partition).length - 1)
     }
     return surplus
   }
 
   #search(partition: number, key: number): number | undefined {
-    for (const { tableId } of this.rows.rowsOf(partition)) {
+    for (const { tableId } of this.manifest.stackOf(partition)) {
       const found = this.#records.get(tableId)!.find((one) => one.partition === partition && one.key === key)
       if (found !== undefined) return found.value
     }
@@ -1035,7 +1049,7 @@ class ModelShard {
   #flush({ writes, dead }: Extract<Command, { kind: 'flush' }>): void {
     const records = new Map<string, ModelRecord>()
     for (const { partition, key, isDelete } of writes) {
-      if (partition < this.rows.firstPartition || partition >= this.rows.endPartition) continue
+      if (partition < this.manifest.firstPartition || partition >= this.manifest.endPartition) continue
       const value = isDelete ? undefined : ++this.#writes
       records.set(`${partition}/${key}`, { partition, key, value })
       if (value === undefined) this.#newest.delete(`${partition}/${key}`)
@@ -1044,8 +1058,8 @@ class ModelShard {
     if (records.size === 0) return
     const stats = this.#table([...records.values()], dead, 0)
     const { tableId, firstPartition, endPartition } = stats
-    const row = { tableId, sequence: this.rows.newestSequence + 1, level: 0, firstPartition, endPartition }
-    this.#become(this.rows.apply({ remove: [], add: [{ row, stats }] }), [stats])
+    const entry = { tableId, sequence: this.manifest.newestSequence + 1, level: 0, firstPartition, endPartition }
+    this.#become(this.manifest.apply({ remove: [], add: [{ entry, stats }] }), [stats])
   }
 
   #begin(isIdle: boolean, sharesBusy: boolean): boolean {
@@ -1053,7 +1067,7 @@ class ModelShard {
       sharesBusy ? { firstPartition, endPartition, newestSequence: outputSequence } : { firstPartition, endPartition },
     )
     const state = { busy, isIdle, horizonMsOf: () => 0 }
-    const picked = pickCompaction(this.rows, this.stats, state, modelParameters)
+    const picked = pickCompaction(this.manifest, this.stats, state, modelParameters)
     if (picked === undefined) return false
     assert.ok(picked.inputBytes <= modelParameters.sliceBytesMax || picked.endPartition === picked.firstPartition + 1)
     this.#running.push(picked)
@@ -1084,53 +1098,53 @@ class ModelShard {
     const { outputSequence: sequence, outputLevel: level } = compaction
     const add = outputs.map((stats) => {
       const { tableId, firstPartition, endPartition } = stats
-      return { row: { tableId, sequence, level, firstPartition, endPartition }, stats }
+      return { entry: { tableId, sequence, level, firstPartition, endPartition }, stats }
     })
     const edit = { remove: compaction.inputs, add }
-    const problem = this.rows.problemOf(edit)
+    const problem = this.manifest.problemOf(edit)
     if (problem !== undefined) {
       assert.ok(this.#overtaken.has(compaction), problem)
       return
     }
-    this.#become(this.rows.apply(edit), outputs)
+    this.#become(this.manifest.apply(edit), outputs)
   }
 
   /** Restarts the process. Running compactions are lost, and the state is read from the catalog. */
   #restart(): void {
     this.#running = []
-    const rows: TableRow[] = []
+    const entries: ManifestEntry[] = []
     this.stats = new Map()
     for (const [key, bytes] of this.#catalog) {
-      const row = decodeRow(key, bytes)
+      const entry = decodeRow(key, bytes)
       const stats = decodeStats(key, bytes)
-      assert.ok(row !== undefined || stats !== undefined)
-      if (row !== undefined) rows.push(row.row)
+      assert.ok(entry !== undefined || stats !== undefined)
+      if (entry !== undefined) entries.push(entry.entry)
       if (stats !== undefined) this.stats.set(stats.tableId, stats)
     }
-    this.rows = TableManifest.from(this.rows, rows)
+    this.manifest = TableManifest.from(this.manifest, entries)
   }
 
   #trim(range: PartitionRange): void {
     for (const compaction of this.#running) this.#overtaken.add(compaction)
-    this.#become(TableManifest.from(range, this.rows.rows), [])
+    this.#become(TableManifest.from(range, this.manifest.entries), [])
     for (const name of this.#newest.keys()) {
       const partition = Number(name.split('/')[0])
       if (partition < range.firstPartition || partition >= range.endPartition) this.#newest.delete(name)
     }
   }
 
-  /** Commits an edit to the catalog, and deletes tables without rows. */
-  #become(rows: TableManifest, added: readonly TableStats[]): void {
+  /** Commits an edit to the catalog, and deletes tables without entries. */
+  #become(manifest: TableManifest, added: readonly TableStats[]): void {
     for (const stats of added) {
       this.stats.set(stats.tableId, stats)
       this.#catalog.set(statsKey(stats.tableId), encodeStats(stats))
     }
-    for (const edit of rowEdits(0, this.rows, rows)) {
+    for (const edit of rowEdits(0, this.manifest, manifest)) {
       if (edit.op === 'put') this.#catalog.set(edit.key, edit.value)
       else this.#catalog.delete(edit.key)
     }
-    this.rows = rows
-    for (const tableId of tablesWithoutRows(this.stats.keys(), [rows])) {
+    this.manifest = manifest
+    for (const tableId of tablesWithoutEntries(this.stats.keys(), [manifest])) {
       this.stats.delete(tableId)
       this.#catalog.delete(statsKey(tableId))
     }
@@ -1145,9 +1159,9 @@ class ModelShard {
     const bandBytes = new Array<number>(endPartition - firstPartition).fill(0)
     for (const partition of partitions) bandBytes[partition - firstPartition]! += 10
     const tombstones = records.filter(({ value }) => value === undefined).length
-    const row = { tableId, sequence: 0, level: 0, firstPartition, endPartition }
+    const entry = { tableId, sequence: 0, level: 0, firstPartition, endPartition }
     const counts = { records: records.length, fileBytes: 10 * records.length, tombstones, retainedTombstones }
-    return tableOf(row, 1, {
+    return tableOf(entry, 1, {
       ...counts,
       bandBytes,
       deadBytes,

@@ -22,7 +22,7 @@ const tombstonesUntil = (timeMs: number): PurgeTimes => ({ share: purgeShareUnit
 /** An idle shard with one table. Half of its records are tombstones that were kept for other replicas. */
 class Scene {
   readonly stats = new Map<string, TableStats>()
-  rows = TableManifest.empty(partitions)
+  manifest = TableManifest.empty(partitions)
   /** The time up to which all replicas have all writes, by partition. */
   readonly stableMs: (number | undefined)[] = [0, 0, 0, 0]
   readonly schedule: CompactionScheduler
@@ -42,9 +42,9 @@ class Scene {
   }
 
   write(tableId: string, purgeTimes: PurgeTimes): void {
-    const row = { tableId, sequence: 1, level: 1, ...partitions }
+    const entry = { tableId, sequence: 1, level: 1, ...partitions }
     const sizes = { fileBytes: 4000, bandBytes: [1000, 1000, 1000, 1000], records: 100 }
-    this.rows = TableManifest.from(partitions, [row])
+    this.manifest = TableManifest.from(partitions, [entry])
     this.stats.clear()
     this.stats.set(tableId, {
       ...defaultStats,
@@ -59,7 +59,7 @@ class Scene {
   pick(freeBytes = diskState.freeBytes): ReturnType<CompactionScheduler['pick']> {
     this.nowMs += pickMs
     assert.ok(this.schedule.update(this.nowMs, diskState))
-    const scene = { rows: this.rows, stats: this.stats, reservedRanges: [], debt: 0 }
+    const scene = { manifest: this.manifest, stats: this.stats, reservedRanges: [], debt: 0 }
     return this.schedule.pick(scene, this.nowMs, this.nowMs, { ...diskState, freeBytes })
   }
 
@@ -133,8 +133,8 @@ test('CompactionScheduler: frees the space of dropped partitions while flushes g
     scene.schedule.flushBegan(scene.nowMs + pickMs)
     return scene.pick()
   }
-  const drop = fullCompaction('drop', scene.rows.rows, scene.stats, { firstPartition: 0, endPartition: 1 })
-  scene.rows = scene.rows.apply({ remove: drop.inputs, add: [] })
+  const drop = fullCompaction('drop', scene.manifest.entries, scene.stats, { firstPartition: 0, endPartition: 1 })
+  scene.manifest = scene.manifest.apply({ remove: drop.inputs, add: [] })
   assert.equal(pickUnderLoad(), undefined, 'Other waste waits for an idle shard')
   scene.schedule.begin(drop, scene.nowMs, scene.nowMs)
   scene.schedule.ended(drop)
@@ -144,8 +144,8 @@ test('CompactionScheduler: frees the space of dropped partitions while flushes g
 test('CompactionScheduler: with ample space, a rewrite writes at most two bytes for each that it frees', () => {
   const reasonFor = (quartersDropped: number, freeBytes: number) => {
     const scene = new Scene()
-    const remove = scene.rows.rows.map((row) => ({ ...row, endPartition: quartersDropped }))
-    scene.rows = scene.rows.apply({ remove, add: [] })
+    const remove = scene.manifest.entries.map((entry) => ({ ...entry, endPartition: quartersDropped }))
+    scene.manifest = scene.manifest.apply({ remove, add: [] })
     return scene.pick(freeBytes)?.reason
   }
   assert.deepEqual([reasonFor(1, 1e6), reasonFor(2, 1e6), reasonFor(1, 15_000)], [undefined, 'rewrite', 'rewrite'])

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Compaction } from '../../../../../src/engine/storage/tables/compaction/compaction-policy.ts'
 import { compactionSpaceBytes } from '../../../../../src/engine/storage/tables/compaction/compaction-space.ts'
-import { TableManifest, type TableRow } from '../../../../../src/engine/storage/tables/table-manifest.ts'
+import { type ManifestEntry, TableManifest } from '../../../../../src/engine/storage/tables/table-manifest.ts'
 import type { TableStats } from '../../../../../src/engine/storage/tables/table-stats.ts'
 import { defaultStats } from '../default-stats.ts'
 
@@ -28,11 +28,11 @@ function statsOf(tableId: string, fileBytes: number, records: number, tombstones
  */
 function spaceBytes(young: TableStats, endPartition: number, isLast = true, hiddenBytes = 0): number {
   const old = statsOf(oldId, 100_000, 100, 0)
-  const rows: TableRow[] = [
+  const entries: ManifestEntry[] = [
     { ...all, tableId: youngId, sequence: 2, level: 0 },
     { ...all, tableId: oldId, sequence: 1, level: 1 },
   ]
-  const inputs = rows.map((row) => ({ ...row, endPartition }))
+  const inputs = entries.map((entry) => ({ ...entry, endPartition }))
   const compaction: Compaction = {
     firstPartition: 0,
     endPartition,
@@ -45,7 +45,7 @@ function spaceBytes(young: TableStats, endPartition: number, isLast = true, hidd
     isLast,
   }
   const stats = new Map([young, old].map((table) => [table.tableId, table]))
-  return compactionSpaceBytes(compaction, TableManifest.from(all, rows), stats)
+  return compactionSpaceBytes(compaction, TableManifest.from(all, entries), stats)
 }
 
 test('compactionSpaceBytes(): a compaction of whole tables needs at most the size of its inputs', () => {

@@ -19,9 +19,9 @@ test('TableRewrites: a partition that is too large for the free space does not k
     records: 10,
     bandBytes: [fileBytes],
   }))
-  const rows = TableManifest.from({ firstPartition: 0, endPartition: 2 }, tables)
+  const manifest = TableManifest.from({ firstPartition: 0, endPartition: 2 }, tables)
   const rewrites = new TableRewrites({
-    rows: () => rows,
+    manifest: () => manifest,
     stats: new Map(tables.map((table) => [table.tableId, table])),
     open: { get: () => ({ meta: new Int32Array(64) }) },
     health: { damagedRanges: () => [] },

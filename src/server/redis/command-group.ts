@@ -1,6 +1,6 @@
 /**
- * A **run** is a list of data commands on keys of one slot. This file has what runs need in all
- * kinds of buckets: their keys, and a local copy of those keys for a `Keyspace`.
+ * A **command group** is a list of data commands on keys of one slot. This file has what groups
+ * need in all kinds of buckets: their keys, and a local copy of those keys for a `Keyspace`.
  */
 
 import { SunwiseError } from '../../base/errors.ts'
@@ -31,7 +31,7 @@ import { readOptionsOf } from './store-options.ts'
 export type DataCall = CommandCall<DataCommand>
 
 /** Commands on keys of one slot. */
-export type DataRun = {
+export type CommandGroup = {
   readonly calls: readonly DataCall[]
   readonly watched: readonly Watched[]
   /**
@@ -48,7 +48,7 @@ export type DataRun = {
  */
 export type Replied = (replies: readonly Reply[] | Refusal) => void
 
-/** A run first gets the light limit on its work, and only if it exceeds that the full one (heavy-work.ts). */
+/** A command group first gets the light limit on its work, and only if it exceeds that the full one (heavy-work.ts). */
 export type WorkLimit = 'light' | 'full'
 
 export const nothingWatched: readonly Watched[] = []

@@ -2,7 +2,7 @@
 import { copyWords, noBytes, noWords } from '../../base/bytes.ts'
 
 /** A range of memory that starts at a multiple of 4, and is padded with zeros to one. */
-export class Span {
+export class ByteRange {
   u8: Uint8Array = noBytes
   i32: Int32Array = noWords
   start = 0
