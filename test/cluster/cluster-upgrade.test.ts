@@ -10,11 +10,11 @@ import {
 } from '../../src/cluster/cluster-upgrade.ts'
 import { supportedVersions } from '../../src/cluster/cluster-version.ts'
 import { refusal } from '../../src/cluster/topology/topology.ts'
+import { expectCoverage } from '../quotas.ts'
 import { ClusterSim } from '../sim/cluster/cluster-sim.ts'
 import { nextBuild } from '../sim/cluster/faults/upgrades.ts'
 import { profileOf, upgradePrefix } from '../sim/cluster/profile.ts'
 import type { SimNode } from '../sim/cluster/sim-node.ts'
-import { expectCoverage } from '../support/coverage.ts'
 import { cases, isFullSize, seed } from '../tier.ts'
 
 const [old, next] = [supportedVersions.newest, nextBuild.newest]

@@ -15,10 +15,10 @@ import { peerFlags, RequestFrame } from '../../../src/engine/frames/request-fram
 import { ResponseFrame } from '../../../src/engine/frames/response-frame.ts'
 import { ByteRange } from '../../../src/engine/storage/byte-range.ts'
 import type { Callback, ResolvedBucket } from '../../../src/model/requests.ts'
+import { expectCoverage } from '../../quotas.ts'
 import { ClusterSim } from '../../sim/cluster/cluster-sim.ts'
 import { framesIn } from '../../sim/cluster/packets.ts'
 import { toBytes } from '../../support/bytes.ts'
-import { expectCoverage } from '../../support/coverage.ts'
 import { bytesOfFrame } from '../../support/engine/request-frames.ts'
 import { scale, seed } from '../../tier.ts'
 

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { defaults } from '../tier.ts'
-import { runProcess } from './test-process.ts'
+import { runProcess } from './support/test-process.ts'
+import { defaults } from './tier.ts'
 
 /** Checks two quotas in a process with this seed. Diagnostics go to its standard output. */
 function checkWith(seed: number, flushes: number) {
   const script = `
-    import { expectCoverage } from '${import.meta.resolve('./coverage.ts')}'
+    import { expectCoverage } from '${import.meta.resolve('./quotas.ts')}'
     const t = { diagnostic: console.log }
     expectCoverage(t, { flushes: ${flushes}, checks: 1 }, { flushes: 3, checks: 1 })
     expectCoverage(t, ${flushes} < 3 ? {} : { passes: 1 }, ['passes'])`
