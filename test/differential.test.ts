@@ -16,7 +16,7 @@ import { SeededRandom } from '../src/base/seeded-random.ts'
 import type { BatchOperation } from '../src/client/api/store.ts'
 import { type LocalStore, open } from '../src/index.ts'
 import { partitionOfSlot, slotOfKey } from '../src/model/slots.ts'
-import { expectCoverage } from './quotas.ts'
+import { expectCoverage } from './runner/quotas.ts'
 import { temporaryDirectory } from './support/temporary-directory.ts'
 import { scale, seed } from './tier.ts'
 

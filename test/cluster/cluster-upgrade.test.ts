@@ -10,7 +10,7 @@ import {
 } from '../../src/cluster/cluster-upgrade.ts'
 import { supportedVersions } from '../../src/cluster/cluster-version.ts'
 import { refusal } from '../../src/cluster/topology/topology.ts'
-import { expectCoverage } from '../quotas.ts'
+import { expectCoverage } from '../runner/quotas.ts'
 import { ClusterSim } from '../sim/cluster/cluster-sim.ts'
 import { nextBuild } from '../sim/cluster/faults/upgrades.ts'
 import { profileOf, upgradePrefix } from '../sim/cluster/profile.ts'

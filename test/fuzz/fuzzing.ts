@@ -5,7 +5,7 @@
  */
 import { type TestContext, test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
-import { expectCoverage } from '../quotas.ts'
+import { expectCoverage } from '../runner/quotas.ts'
 import { scale, seed } from '../tier.ts'
 
 /** Target number of executions, unless the time limit ends the run first. */

@@ -5,7 +5,7 @@ import { Keyspace } from '../../model/redis/keyspace.ts'
 import { isError, ok, Refusal, type Reply } from '../../model/redis/reply.ts'
 import { needsStrongBucket } from './available-writes.ts'
 import type { RedisClient } from './client.ts'
-import { type CommandGroup, type DataCall, keyspaceOptionsOf, nothingWatched } from './command-group.ts'
+import { type DataCall, type DataCommandGroup, keyspaceOptionsOf, nothingWatched } from './command-group.ts'
 import { runInSlot } from './data-calls.ts'
 import { findBucket } from './databases.ts'
 import { crossSlot } from './errors.ts'
@@ -13,7 +13,7 @@ import { partlyWritten, writeInParts } from './parts.ts'
 import { renameByCopy } from './rename.ts'
 import { commonSlotOf, slotOf } from './slots.ts'
 
-const groupOf = (call: DataCall): CommandGroup => ({ calls: [call], watched: nothingWatched, mayStop: false })
+const groupOf = (call: DataCall): DataCommandGroup => ({ calls: [call], watched: nothingWatched, mayStop: false })
 
 /** Runs one command, whichever slots its keys have. Rejects with a Refusal or a SunwiseError. */
 export async function runAnywhere(client: RedisClient, call: DataCall): Promise<Reply> {

@@ -8,7 +8,7 @@ import type { Content } from '../../model/versions/mutation.ts'
 import { settled } from '../../os/settled.ts'
 import type { RedisClient } from './client.ts'
 import {
-  type CommandGroup,
+  type DataCommandGroup,
   distinctKeysOf,
   fetchKeys,
   keyspaceOptionsOf,
@@ -45,7 +45,7 @@ export const needsStrongBucket = new Refusal(
 export async function writeAvailable(
   client: RedisClient,
   bucket: ResolvedBucket,
-  group: CommandGroup,
+  group: DataCommandGroup,
   limit: WorkLimit,
 ): Promise<readonly Reply[]> {
   if (group.watched.length > 0) throw needsStrongBucket

@@ -31,7 +31,7 @@ import { readOptionsOf } from './store-options.ts'
 export type DataCall = CommandCall<DataCommand>
 
 /** Commands on keys of one slot. */
-export type CommandGroup = {
+export type DataCommandGroup = {
   readonly calls: readonly DataCall[]
   readonly watched: readonly Watched[]
   /**

@@ -29,9 +29,9 @@ import { writeAvailable } from './available-writes.ts'
 import { permissionRefusal } from './calls.ts'
 import type { RedisClient } from './client.ts'
 import {
-  type CommandGroup,
   checksOf,
   contentIn,
+  type DataCommandGroup,
   distinctKeysOf,
   fetchKeys,
   isWriteCall,
@@ -50,7 +50,7 @@ const noOptions = {}
 const watchCommand = { name: 'watch', role: 'read' } as const
 
 /** Runs commands on keys of one slot, in order and atomically. Calls `done` once, possibly at once. */
-export function runInSlot(client: RedisClient, group: CommandGroup, done: Replied): void {
+export function runInSlot(client: RedisClient, group: DataCommandGroup, done: Replied): void {
   // The first attempt has the light work limit. If the full limit is exceeded too, a transaction
   // fails as a whole. In a pipeline only the first command fails, and the caller runs the others
   // again.
@@ -65,7 +65,7 @@ export function runInSlot(client: RedisClient, group: CommandGroup, done: Replie
   })
 }
 
-const runHeavy = (client: RedisClient, group: CommandGroup): Promise<readonly Reply[] | Refusal> =>
+const runHeavy = (client: RedisClient, group: DataCommandGroup): Promise<readonly Reply[] | Refusal> =>
   client.server.heavyWork.run(client, () => new Promise((resolve) => attempt(client, group, 'full', resolve)))
 
 /**
@@ -73,7 +73,7 @@ const runHeavy = (client: RedisClient, group: CommandGroup): Promise<readonly Re
  * produces them. Most replies would find no memory, and be dropped. So each read first waits until
  * its reply would fit. It waits outside the queue of heavy work, which slow clients must not block.
  */
-function readLarge(client: RedisClient, group: CommandGroup): Promise<readonly Reply[] | Refusal> {
+function readLarge(client: RedisClient, group: DataCommandGroup): Promise<readonly Reply[] | Refusal> {
   const { admission } = client.server.services
   const user = client.caller?.name ?? ''
   const fits = (): boolean => admission.admitsResponse(user, BucketLimits.transactionResponseBytesMax)
@@ -85,14 +85,14 @@ function readLarge(client: RedisClient, group: CommandGroup): Promise<readonly R
 }
 
 /** Whether the values were too large for the light attempt to fetch (`fetchKeys`). */
-const isLargeRead = ({ calls }: CommandGroup, replies: readonly Reply[] | Refusal): boolean =>
+const isLargeRead = ({ calls }: DataCommandGroup, replies: readonly Reply[] | Refusal): boolean =>
   replies instanceof StoreRefusal && replies.error.code === 'RESPONSE_LIMIT' && !calls.some(isWriteCall)
 
-const isTooMuchWork = ({ calls }: CommandGroup, replies: readonly Reply[] | Refusal): boolean =>
+const isTooMuchWork = ({ calls }: DataCommandGroup, replies: readonly Reply[] | Refusal): boolean =>
   !(replies instanceof Refusal) && replies.length === 0 && calls.length > 0
 
 /** Like `runInSlot`, but `done` gets no replies if the commands exceed the limit on work. */
-function attempt(client: RedisClient, group: CommandGroup, limit: WorkLimit, done: Replied): void {
+function attempt(client: RedisClient, group: DataCommandGroup, limit: WorkLimit, done: Replied): void {
   const writeCall = group.calls.find(isWriteCall)
   const isWrite = writeCall !== undefined
   const refusal = permissionRefusal(client, (writeCall ?? group.calls[0])?.command ?? watchCommand)
@@ -113,7 +113,13 @@ function attempt(client: RedisClient, group: CommandGroup, limit: WorkLimit, don
   else read(client, bucket, group, limit, done)
 }
 
-function read(client: RedisClient, bucket: ResolvedBucket, group: CommandGroup, limit: WorkLimit, done: Replied): void {
+function read(
+  client: RedisClient,
+  bucket: ResolvedBucket,
+  group: DataCommandGroup,
+  limit: WorkLimit,
+  done: Replied,
+): void {
   const { calls, watched } = group
   const keys = distinctKeysOf(calls)
   if (keys.length === 1 && watched.length === 0) {
@@ -130,7 +136,7 @@ function read(client: RedisClient, bucket: ResolvedBucket, group: CommandGroup, 
 /** Runs commands on keys that were already fetched. It never throws, because it runs within callbacks of the router. */
 function runReads(
   client: RedisClient,
-  group: CommandGroup,
+  group: DataCommandGroup,
   limit: WorkLimit,
   contentOf: KeyspaceOptions['contentOf'],
 ): Reply[] | Refusal {
@@ -144,7 +150,7 @@ function runReads(
 function write(
   client: RedisClient,
   bucket: ResolvedBucket,
-  group: CommandGroup,
+  group: DataCommandGroup,
   limit: WorkLimit,
   done: Replied,
 ): void {

@@ -17,8 +17,8 @@ import type { Content } from '../../model/versions/mutation.ts'
 import { settled } from '../../os/settled.ts'
 import type { RedisClient } from './client.ts'
 import {
-  type CommandGroup,
   type DataCall,
+  type DataCommandGroup,
   distinctKeysOf,
   fetchKeys,
   isWriteCall,
@@ -37,7 +37,7 @@ type Edits = MergingKeyspace['edits']
 export async function writeMerging(
   client: RedisClient,
   bucket: ResolvedBucket,
-  group: CommandGroup,
+  group: DataCommandGroup,
   limit: WorkLimit,
 ): Promise<readonly Reply[]> {
   const { mayStop } = group
@@ -66,7 +66,10 @@ export async function writeMerging(
   return replies
 }
 
-const firstOf = (group: CommandGroup, count: number): CommandGroup => ({ ...group, calls: group.calls.slice(0, count) })
+const firstOf = (group: DataCommandGroup, count: number): DataCommandGroup => ({
+  ...group,
+  calls: group.calls.slice(0, count),
+})
 
 /**
  * Returns the commands of a pipeline before its first read that follows a write.
@@ -174,7 +177,7 @@ function storeEdit(client: RedisClient, bucket: ResolvedBucket, key: string, edi
 function repliesAfterFailure(
   client: RedisClient,
   bucket: ResolvedBucket,
-  group: CommandGroup,
+  group: DataCommandGroup,
   limit: WorkLimit,
   thrown: unknown,
 ): readonly Reply[] | Promise<readonly Reply[]> {

@@ -11,7 +11,7 @@ import { encodeTopology } from '../../../src/cluster/topology/topology-codec.ts'
 import { forcedEpochJump, TopologyLog, topologyHistoryMax } from '../../../src/cluster/topology/topology-log.ts'
 import { topologyLogCodec } from '../../../src/cluster/topology/topology-log-messages.ts'
 import { changeMembers, forceRemove } from '../../../src/cluster/topology/transitions.ts'
-import { expectCoverage } from '../../quotas.ts'
+import { expectCoverage } from '../../runner/quotas.ts'
 import { scale, seed } from '../../tier.ts'
 import { putBucket } from './bucket-changes.ts'
 import {

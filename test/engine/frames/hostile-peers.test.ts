@@ -15,7 +15,7 @@ import { peerFlags, RequestFrame } from '../../../src/engine/frames/request-fram
 import { ResponseFrame } from '../../../src/engine/frames/response-frame.ts'
 import { ByteRange } from '../../../src/engine/storage/byte-range.ts'
 import type { Callback, ResolvedBucket } from '../../../src/model/requests.ts'
-import { expectCoverage } from '../../quotas.ts'
+import { expectCoverage } from '../../runner/quotas.ts'
 import { ClusterSim } from '../../sim/cluster/cluster-sim.ts'
 import { framesIn } from '../../sim/cluster/packets.ts'
 import { toBytes } from '../../support/bytes.ts'

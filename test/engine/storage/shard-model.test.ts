@@ -5,7 +5,7 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { expectCoverage } from '../../quotas.ts'
+import { expectCoverage } from '../../runner/quotas.ts'
 import { fc } from '../../support/property.ts'
 import { cases, isFullSize } from '../../tier.ts'
 import { StorageWorkload, type StorageWorkloadOptions } from './workload/storage-workload.ts'

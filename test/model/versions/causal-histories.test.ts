@@ -13,7 +13,7 @@ import {
   type Version,
   type VersionSet,
 } from '../../../src/model/versions/version-set.ts'
-import { expectCoverage } from '../../quotas.ts'
+import { expectCoverage } from '../../runner/quotas.ts'
 import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
 import {

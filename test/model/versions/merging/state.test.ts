@@ -31,7 +31,7 @@ import {
 } from '../../../../src/model/versions/merging/state-codec.ts'
 import { StateView, valueToBytes } from '../../../../src/model/versions/merging/view.ts'
 import { type WriteNumber, WriteNumbers } from '../../../../src/model/write-numbers.ts'
-import { expectCoverage } from '../../../quotas.ts'
+import { expectCoverage } from '../../../runner/quotas.ts'
 import { sumOfCounts } from '../../../support/counts.ts'
 import { lowerLimits } from '../../../support/limits.ts'
 import { fc } from '../../../support/property.ts'

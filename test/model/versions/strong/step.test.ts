@@ -15,7 +15,7 @@ import {
 } from '../../../../src/model/versions/strong/request-codec.ts'
 import { isSettled, runStep } from '../../../../src/model/versions/strong/step.ts'
 import { emptyVersionSet, metadataHeadBytes, type VersionSet } from '../../../../src/model/versions/version-set.ts'
-import { expectCoverage } from '../../../quotas.ts'
+import { expectCoverage } from '../../../runner/quotas.ts'
 import { textOf, toBytes } from '../../../support/bytes.ts'
 import { scale, seed } from '../../../tier.ts'
 import { nowMs, operationOf, putOf, requestOf, writerOf } from './requests.ts'

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { expectCoverage } from '../../../quotas.ts'
+import { expectCoverage } from '../../../runner/quotas.ts'
 import { cases, seed } from '../../../tier.ts'
 import { ClusterSim } from '../cluster-sim.ts'
 import { LargePartition } from '../large-partition.ts'

@@ -1,7 +1,7 @@
 /** Clusters whose clocks jump: seeds of the sweep, and single cases step by step. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { expectCoverage } from '../../../quotas.ts'
+import { expectCoverage } from '../../../runner/quotas.ts'
 import { seeds } from '../../../tier.ts'
 import { ClusterSim, type ClusterSimOptions } from '../cluster-sim.ts'
 import { profileOf } from '../profile.ts'

@@ -10,7 +10,7 @@ import { encodeCommandSequence } from '../../../../src/model/redis/command-seque
 import { dataCommands } from '../../../../src/model/redis/data-commands.ts'
 import type { ReadResponse, TransactionResponse, TransactOperation } from '../../../../src/model/requests.ts'
 import { partitionOfKey } from '../../../../src/model/slots.ts'
-import { expectCoverage } from '../../../quotas.ts'
+import { expectCoverage } from '../../../runner/quotas.ts'
 import { type Counts, sumOfCounts } from '../../../support/counts.ts'
 import { cases, seed as firstSeed, isFullSize } from '../../../tier.ts'
 import { ClusterSim } from '../cluster-sim.ts'

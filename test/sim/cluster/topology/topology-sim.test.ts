@@ -1,7 +1,7 @@
 /** Changes members under load and faults. Nodes must agree, data must move, all guarantees must hold. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { expectCoverage } from '../../../quotas.ts'
+import { expectCoverage } from '../../../runner/quotas.ts'
 import { cases, seeds } from '../../../tier.ts'
 import { ClusterSim, type ClusterSimOptions, changeKinds, faultKinds, losingKinds } from '../cluster-sim.ts'
 import { profileOf } from '../profile.ts'

@@ -1,8 +1,8 @@
 /** Quotas of random tests: how often their rare cases must occur. */
 import assert from 'node:assert/strict'
 import type { TestContext } from 'node:test'
-import type { Counts } from './support/counts.ts'
-import { defaults, seed } from './tier.ts'
+import type { Counts } from '../support/counts.ts'
+import { defaults, seed } from '../tier.ts'
 
 /**
  * Expects that each case of `minimums` occurred at least that often. A list of names expects each

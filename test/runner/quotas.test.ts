@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { runProcess } from './support/test-process.ts'
-import { defaults } from './tier.ts'
+import { runProcess } from '../support/test-process.ts'
+import { defaults } from '../tier.ts'
 
 /** Checks two quotas in a process with this seed. Diagnostics go to its standard output. */
 function checkWith(seed: number, flushes: number) {
