@@ -171,8 +171,8 @@ export const bugs: readonly Bug[] = [
     name: 'reuses dots after a power cut',
     patch: {
       file: 'test/sim/cluster/sim-node.ts',
-      find: 'if (mayLackWrites) this.#actor',
-      replace: 'if (false) this.#actor',
+      find: 'if (mayLackWrites) this.actor',
+      replace: 'if (false) this.actor',
     },
     plant: () => ignoreUnknownOwnDots(),
     test: lossTest('a node that lost unsynced writes reuses no dot while it is cut off'),

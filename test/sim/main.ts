@@ -25,9 +25,9 @@ import { basename, join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { ClusterLimits } from '../../src/config.ts'
 import { runScenario } from '../scenarios/scenario.ts'
+import { ClusterSim, type ClusterSimResult } from './cluster/cluster-sim.ts'
+import { ambushKinds } from './cluster/faults/ambushes.ts'
 import {
-  ClusterSim,
-  type ClusterSimResult,
   changeKinds,
   churnKinds,
   copyKinds,
@@ -42,8 +42,7 @@ import {
   oneNodeKinds,
   outageKinds,
   timeKinds,
-} from './cluster/cluster-sim.ts'
-import { ambushKinds } from './cluster/faults/ambushes.ts'
+} from './cluster/faults/fault-kinds.ts'
 import { slowDiskKinds } from './cluster/faults/slow-disks.ts'
 import { healingPrefix, runUnattended } from './cluster/healing/unattended-run.ts'
 import { lifecyclePrefix, runLifecycle } from './cluster/lifecycle/lifecycle-run.ts'

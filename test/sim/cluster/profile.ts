@@ -3,7 +3,8 @@
  * behavior. Many seeds disable some of these (swarm testing).
  */
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { type ClusterSimOptions, type FaultKind, faultKinds, losingKinds, unnoticedKinds } from './cluster-sim.ts'
+import type { ClusterSimOptions } from './cluster-sim.ts'
+import { type FaultKind, faultKinds, losingKinds, unnoticedKinds } from './faults/fault-kinds.ts'
 import { mergingKeys, nxKeys, timedKeys } from './merging/merging-workload.ts'
 import { sitesPrefix, sitesProfileOf } from './sites-profile.ts'
 import { strongPrefix, strongProfileOf } from './strong/strong-profile.ts'

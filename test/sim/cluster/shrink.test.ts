@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ClusterSim, faultKinds } from './cluster-sim.ts'
+import { ClusterSim } from './cluster-sim.ts'
+import { faultKinds } from './faults/fault-kinds.ts'
 import { kindOf, shrink, type Trial } from './shrink.ts'
 import { featureKinds } from './workload.ts'
 

@@ -3,7 +3,7 @@
  * guarantee still breaks. The search is greedy. It keeps each change that still fails, and starts
  * over until no change fails or time is up.
  */
-import type { FaultKind } from './cluster-sim.ts'
+import type { FaultKind } from './faults/fault-kinds.ts'
 import type { Feature } from './workload.ts'
 
 export type Trial = {

@@ -252,7 +252,7 @@ export class Workload {
     const writes = drawn.filter((each) => each.write !== undefined)
     for (const each of writes) this.#beginAttempt(each, attempt, timeoutMs)
     const observe = (): void => {
-      for (const { key } of writes) this.#sim.observe(bucket.id, key)
+      for (const { key } of writes) this.#sim.observer.observe(bucket.id, key)
     }
     const end = (failed: readonly DrawnWrite[]): void => {
       if (!attempt.isWaiting) return

@@ -23,7 +23,8 @@ import { lowerLimits } from '../../../support/limits.ts'
 import { acceptorOf, idOf } from '../cluster-sim.ts'
 import { EventQueue } from '../event-queue.ts'
 import { SimNetwork } from '../sim-network.ts'
-import { type SimHost, SimNode } from '../sim-node.ts'
+import { SimNode } from '../sim-node.ts'
+import type { SimHost } from '../sim-node-options.ts'
 
 /** The fewest that work, because the replica manager checks this many at each tick. */
 const partitions = 64

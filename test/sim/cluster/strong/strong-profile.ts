@@ -1,6 +1,7 @@
 /** Derives a run with strong buckets from a seed like `strong-42`. */
 import { SeededRandom } from '../../../../src/base/seeded-random.ts'
-import { type ClusterSimOptions, type FaultKind, faultKinds } from '../cluster-sim.ts'
+import type { ClusterSimOptions } from '../cluster-sim.ts'
+import { type FaultKind, faultKinds } from '../faults/fault-kinds.ts'
 import { wrongClockKinds } from '../faults/wrong-clocks.ts'
 import type { Feature } from '../workload.ts'
 import { taskKinds } from './strong-tasks.ts'

@@ -13,7 +13,8 @@ import { partitionOfKey } from '../../../../src/model/slots.ts'
 import { visitPartition } from '../../../engine/storage/partitions/partition-scan.ts'
 import { ClusterSim, type ClusterSimOptions, idOf } from '../cluster-sim.ts'
 import { fillDisk, requestChange, SimClient } from '../sim-client.ts'
-import { hashSeed, type SimNode } from '../sim-node.ts'
+import type { SimNode } from '../sim-node.ts'
+import { hashSeed } from '../sim-shard-host.ts'
 
 const movesMs = 600_000
 const deletedMs = 120_000

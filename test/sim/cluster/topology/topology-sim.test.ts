@@ -3,7 +3,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { expectCoverage } from '../../../runner/quotas.ts'
 import { cases, seeds } from '../../../tier.ts'
-import { ClusterSim, type ClusterSimOptions, changeKinds, faultKinds, losingKinds } from '../cluster-sim.ts'
+import { ClusterSim, type ClusterSimOptions } from '../cluster-sim.ts'
+import { changeKinds, faultKinds, losingKinds } from '../faults/fault-kinds.ts'
 import { profileOf } from '../profile.ts'
 
 const moveMs = 600_000
