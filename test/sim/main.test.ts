@@ -19,6 +19,7 @@ test('npm run sim: the last line is a JSON result, and equal arguments give equa
     'ops',
     'acked',
     'faults',
+    'evictions',
     'settledReads',
     'coldReads',
     'hash',

@@ -8,8 +8,8 @@
  * The same arguments give the same run. The seed decides all that is not given: nodes, faults,
  * durability, and features (what clients do, see cluster/workload.ts). The last line of output is
  * a JSON object:
- * `{seed, nodes, ops, acked, faults, settledReads, coldReads, hash, violations, simulatedSeconds,
- * wallSeconds}`.
+ * `{seed, nodes, ops, acked, faults, evictions, settledReads, coldReads, hash, violations,
+ * simulatedSeconds, wallSeconds}`.
  * If a guarantee was broken, the lines before it name the violation, and the shortest command found
  * within `--shrink` seconds that repeats it.
  *
@@ -19,6 +19,7 @@
  * Exit code: 0 without violations, or if the scenario matches its file. 2 for bad arguments.
  * 1 otherwise.
  */
+
 import { execFileSync } from 'node:child_process'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
@@ -26,8 +27,10 @@ import { parseArgs } from 'node:util'
 import { ClusterLimits } from '../../src/config.ts'
 import { runScenario } from '../scenarios/scenario.ts'
 import { ClusterSim, type ClusterSimResult } from './cluster/cluster-sim.ts'
+import { absenceKinds } from './cluster/faults/absences.ts'
 import { ambushKinds } from './cluster/faults/ambushes.ts'
 import {
+  blackoutKinds,
   changeKinds,
   churnKinds,
   copyKinds,
@@ -69,6 +72,8 @@ const knownFaults: readonly FaultKind[] = [
   ...lastNodeKinds,
   ...siteKinds,
   ...ambushKinds,
+  ...absenceKinds,
+  ...blackoutKinds,
 ]
 const scenarios = join(import.meta.dirname, '..', 'scenarios')
 const shrinkSecondsDefault = 30

@@ -4,16 +4,8 @@
  *   node test/sim/sweep.ts [--seeds 10000] [--ops 2000] [--first 0] [--threads 2] [--minutes N]
  *                          [--only strong|available|sites|merging|nx|upgrade|watch|crowd|cold|life|heal]
  *
- * Two seeds in eleven have strong buckets, and are named like `strong-42`. Two have several sites
- * or requests that degrade, and are named like `sites-42`. One has a merging bucket, and is named
- * like `merging-42`. A third of those also use SET NX, and are named like `nx-42`.
- * One adds a rolling upgrade to a run of any kind, and is named like `upgrade-42`.
- * One keeps the keys of a run of any kind in tables, and is named like `cold-42`.
- * `--only watch` adds watchers to runs of all these kinds, which are named like `watch-42`.
- * `--only crowd` has so many clients that nodes combine their writes, in runs named like
- * `crowd-42`. `--only life` lets nodes found, join and leave clusters, in runs named like
- * `life-42`. `--only heal` lets machines die and return while nobody operates the cluster, in runs
- * named like `heal-42`. These two kinds ignore `--ops`.
+ * Without `--only`, it runs all kinds of seeds except `large`. docs/contributing/simulator.md lists
+ * them. The kinds `life` and `heal` ignore `--ops`.
  *
  * With `--minutes`, no seed starts after that time, and the summary says how many were run. Prints
  * each seed with a violation and the command to run it alone. The last line is JSON, which is also
@@ -47,19 +39,10 @@ import { strongPrefix } from './cluster/strong/strong-profile.ts'
 const project = join(import.meta.dirname, '..', '..')
 const seedsPerPortion = 5
 const violationsMax = 20
-/** With ten entries, a kind would never get the themes that it has once in a hundred numbers. */
+/** Their number is prime, so that each kind also gets the themes that it has once in a hundred numbers. */
 const kinds = [
-  'available',
-  'available',
-  'strong',
-  'sites',
-  'available',
-  'strong',
-  'sites',
-  'merging',
-  'upgrade',
-  'cold',
-  'available',
+  ...['available', 'strong', 'sites', 'merging', 'heal', 'available', 'upgrade', 'cold', 'life'],
+  ...['available', 'strong', 'sites', 'nx', 'heal', 'available', 'watch', 'crowd'],
 ]
 const prefixes: Readonly<Record<string, string>> = {
   strong: strongPrefix,
@@ -86,7 +69,6 @@ type Plan = { readonly operations: number; readonly only: string | undefined }
 /** Ten numbers in a row are of the same kind, so that each kind has all its themes. */
 function seedOf(number: number, { only }: Plan): string {
   const kind = only ?? kinds[Math.floor(number / 10) % kinds.length]
-  if (only === undefined && kind === 'merging' && number % 3 === 1) return nxPrefix + number
   return (prefixes[kind!] ?? '') + number
 }
 
@@ -121,7 +103,16 @@ function work(plan: Plan): void {
   })
 }
 
+/** Returns the kind of a seed, such as `strong` for `strong-42`. */
+function kindOf(seed: string): string {
+  return /^[a-z]+/.exec(seed)?.[0] ?? 'available'
+}
+
 type Sums = {
+  seedsByKind: Counts
+  /** By kind, the number of seeds with an eviction. */
+  evictingSeeds: Counts
+  evictions: number
   seeds: number
   ops: number
   acked: number
@@ -136,7 +127,18 @@ async function sweep(seeds: number, plan: Plan, first: number, threads: number, 
   // Read before the run, since the working tree may change during it.
   const source = sourceUnderTest()
   const beganMs = performance.now()
-  const sums: Sums = { seeds: 0, ops: 0, acked: 0, faults: {}, settledReads: {}, coldReads: {}, simulatedSeconds: 0 }
+  const sums: Sums = {
+    seeds: 0,
+    seedsByKind: {},
+    evictingSeeds: {},
+    evictions: 0,
+    ops: 0,
+    acked: 0,
+    faults: {},
+    settledReads: {},
+    coldReads: {},
+    simulatedSeconds: 0,
+  }
   const failed: string[] = []
   let next = first
   const reported = (seed: string, what: string): void => {
@@ -145,7 +147,11 @@ async function sweep(seeds: number, plan: Plan, first: number, threads: number, 
   }
   const take = (result: ClusterSimResult | Thrown): void => {
     sums.seeds++
+    const kind = kindOf(result.seed)
+    sums.seedsByKind = sumOfCounts([sums.seedsByKind, { [kind]: 1 }])
     if ('thrown' in result) return reported(result.seed, result.thrown)
+    sums.evictingSeeds = sumOfCounts([sums.evictingSeeds, { [kind]: Math.min(result.evictions, 1) }])
+    sums.evictions += result.evictions
     sums.ops += result.ops
     sums.acked += result.acked
     sums.simulatedSeconds += result.simulatedSeconds

@@ -69,7 +69,14 @@ test('ClusterSim: all faults together cause no lost writes, resurrected deletes 
 
 test('ClusterSim: seeds of the sweep break no promise (slow)', () => sweep(firstSeed, cases(40)))
 
-test('ClusterSim: a few seeds of the sweep break no promise', () => sweep(firstSeed + cases(260), cases(4)))
+test('ClusterSim: a few seeds of the sweep break no promise', () => {
+  // An eviction takes too long for this tier.
+  for (let seed = firstSeed + cases(260), left = cases(4); left > 0; seed++) {
+    if (profileOf(String(seed), sweepOperations).healAfterMs !== undefined) continue
+    sweep(seed, 1)
+    left--
+  }
+})
 
 test('ClusterSim: further seeds of the sweep break no promise (nightly)', () => sweep(firstSeed + cases(40), cases(60)))
 

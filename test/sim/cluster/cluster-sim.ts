@@ -7,6 +7,7 @@
 import assert from 'node:assert/strict'
 import type { BucketId } from '../../../src/base/ids.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import type { Router } from '../../../src/buckets/router.ts'
 import { movesLeft, stageOfMoves } from '../../../src/cluster/topology/moves.ts'
 import type { TopologyChange } from '../../../src/cluster/topology/proposals.ts'
 import { readSet } from '../../../src/cluster/topology/replica-sets.ts'
@@ -21,6 +22,7 @@ import { sumOfCounts } from '../../support/counts.ts'
 import { enableExpensiveChecks } from '../../support/expensive-checks.ts'
 import { lowerLimits } from '../../support/limits.ts'
 import { BoundsOracle } from './checkers/bounds-oracle.ts'
+import { Evictions } from './checkers/evictions.ts'
 import { checkFinally, exchangePauseMs } from './checkers/final-checks.ts'
 import { type Clocks, History, HistoryViolation, type Observation } from './checkers/history.ts'
 import { Observer, offsetsOf, partitionOf, valuesOf } from './checkers/observer.ts'
@@ -38,6 +40,7 @@ import {
   moveKinds,
   unnoticedKinds,
 } from './faults/fault-kinds.ts'
+import { useFewPartitions } from './few-partitions.ts'
 import { Listers } from './listers.ts'
 import { MergingWorkload } from './merging/merging-workload.ts'
 import { hasKind, splitPacket } from './packets.ts'
@@ -61,6 +64,7 @@ const usualKeys = 32
 /** Number of keys used in buckets other than the default one. */
 const fewKeys = 12
 const zones = 3
+const evictionsWatchMs = 50
 const manyKeys = 500
 /** Errors that clients cause by leaving siblings, whatever the nodes do. */
 const limitCodes = new Set(['TOO_MANY_SIBLINGS', 'VERSION_SET_TOO_LARGE'])
@@ -82,7 +86,8 @@ export class ClusterSim {
   readonly watchers: SimWatchers
   readonly sites: SimSites
   readonly faults: ClusterFaults
-  readonly observer = new Observer(this)
+  readonly observer: Observer = new Observer(this)
+  readonly #evictions = new Evictions()
   readonly #hash = new TraceHash()
   /** Faults and load are over. */
   isHealed = false
@@ -99,6 +104,7 @@ export class ClusterSim {
 
   constructor(options: ClusterSimOptions) {
     this.options = options
+    using _ = this.#usePartitions()
     this.random = new SeededRandom(options.seed)
     this.network = new SimNetwork(this.events, this.random.fork('network'), new SeededRandom(`${options.seed} life`))
     this.sites = new SimSites(this)
@@ -199,9 +205,12 @@ export class ClusterSim {
   runScript(script: () => void): ClusterSimResult {
     const beganMs = performance.now()
     using _ = lowerLimits({ ...this.options.mergingLimits, ...this.faults.slowDisks?.limits })
+    using _partitions = this.#usePartitions()
+    using _absences = this.faults.absences
     using _checks = enableExpensiveChecks()
     const oracle = new BoundsOracle((violation) => this.violations.push(violation))
     for (const node of this.nodes) node.oracle = oracle
+    if (this.options.healAfterMs !== undefined) this.#watchEvictions()
     try {
       script()
     } catch (error) {
@@ -214,6 +223,7 @@ export class ClusterSim {
       ops: this.clients.finished,
       acked: this.clients.acked,
       faults: this.faultCounts,
+      evictions: this.#evictions.nodeIds.length,
       settledReads: sumOfCounts(this.nodes.map(({ settledReads }) => settledReads)),
       coldReads: sumOfCounts([oracle.counts, ...this.nodes.map(({ confirmations }) => confirmations)]),
       hash: this.#hash.hex,
@@ -221,6 +231,15 @@ export class ClusterSim {
       simulatedSeconds: Math.round(this.events.nowMs) / 1000,
       wallSeconds: Math.round(performance.now() - beganMs) / 1000,
     }
+  }
+
+  #usePartitions(): Disposable | undefined {
+    return this.options.hasFewPartitions ? useFewPartitions() : undefined
+  }
+
+  #watchEvictions(): void {
+    this.#evictions.note(this.topology)
+    this.events.after(evictionsWatchMs, () => this.#watchEvictions())
   }
 
   #runPhases(): void {
@@ -232,7 +251,8 @@ export class ClusterSim {
     this.listers.begin(this.options.listers ?? 0)
     this.watchers.begin(this.options.watchers ?? 0)
     if (this.options.faults.length > 0) this.faults.plan()
-    this.runUntil(() => this.clients.finished >= this.options.operations, 3_600_000)
+    const isOver = (): boolean => this.faults.absences?.isOver !== false
+    this.runUntil(() => this.clients.finished >= this.options.operations && isOver(), 3_600_000)
     if (this.options.hasColdKeys) readColdKeys(this, (at) => this.clients.readAll(at))
     this.faults.end()
     checkFinally(this)
@@ -253,6 +273,7 @@ export class ClusterSim {
 
   /** Releases the memory for the next run. Call it after the result was read. */
   dispose(): void {
+    using _ = this.#usePartitions()
     for (const node of this.nodes) node.dispose()
   }
 
@@ -319,8 +340,33 @@ export class ClusterSim {
 
   /** Returns a running node that is in a cluster, or undefined. */
   anyServing(): SimNode | undefined {
-    const serving = this.nodes.filter((node) => node.isUp && node.node.topology !== undefined)
+    const serving = this.nodes.filter((node) => this.serves(node))
     return serving.length === 0 ? undefined : this.random.pick(serving)
+  }
+
+  /** Whether clients send requests to a node. */
+  serves(node: SimNode): boolean {
+    return node.isUp && node.node.topology !== undefined
+  }
+
+  routerOf({ node }: SimNode): Router {
+    return node.router
+  }
+
+  /** Runs the next operation of a client after a pause. An absence may prolong that. */
+  think(forMs: number, operation: () => void): void {
+    const { absences } = this.faults
+    this.events.after(forMs, absences === undefined ? operation : () => absences.admit(operation))
+  }
+
+  /** Returns the buckets that clients use. */
+  bucketsIn({ buckets }: Topology): readonly TopologyBucket[] {
+    return buckets
+  }
+
+  /** Returns the name of the node at an address. */
+  nameAt(address: string): string {
+    return address
   }
 
   /** Returns the signal that a node gets for a request whose client has the signal `own`. */
@@ -335,6 +381,7 @@ export class ClusterSim {
 
   /** Whether partitions move in this run. */
   get hasMoves(): boolean {
+    if (this.faults.absences !== undefined) return true
     return [...changeKinds, ...factorKinds, ...moveKinds].some((kind) => this.options.faults.includes(kind))
   }
 
@@ -373,7 +420,9 @@ export class ClusterSim {
 
   /** The node that may lose acknowledged writes, or undefined. */
   get victimId(): string | undefined {
-    const isLosing = [...losingKinds, ...imageKinds].some((kind) => this.options.faults.includes(kind))
+    const isLosing = [...losingKinds, ...imageKinds, 'longAbsence' as const].some((kind) =>
+      this.options.faults.includes(kind),
+    )
     return isLosing ? this.victim.nodeId : undefined
   }
 

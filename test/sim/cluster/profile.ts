@@ -2,8 +2,10 @@
  * Derives a run from the seed of a sweep: the number of nodes, faults, durability and client
  * behavior. Many seeds disable some of these (swarm testing).
  */
+
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import type { ClusterSimOptions } from './cluster-sim.ts'
+import { withEviction } from './evicting-profile.ts'
 import { type FaultKind, faultKinds, losingKinds, unnoticedKinds } from './faults/fault-kinds.ts'
 import { mergingKeys, nxKeys, timedKeys } from './merging/merging-workload.ts'
 import { sitesPrefix, sitesProfileOf } from './sites-profile.ts'
@@ -328,6 +330,17 @@ export const slowDiskNumberOf = (index: number): number => index * slowDisksOneI
 
 /** Draws the run of a seed. */
 export function profileOf(seed: string, operations: number): ClusterSimOptions {
+  const profile = profileWithDisksOf(seed, operations)
+  const { faults, features = [] } = profile
+  // An absence would excuse the failed requests that these runs look for.
+  const mustServe = faults.every((kind) => kind === 'offset' || kind === 'oneNode' || kind === 'lastNode')
+  // These themes need their exact cluster, or take long enough.
+  const isExact = [hotKey.keys, timedKeys].some((keys) => keys === profile.keys) || features.includes('lateRemovals')
+  return mustServe || isExact || faults.includes('slowDisk') ? profile : withEviction(profile)
+}
+
+/** Draws the run of a seed, without an eviction. */
+function profileWithDisksOf(seed: string, operations: number): ClusterSimOptions {
   if (seed.startsWith(coldPrefix)) return coldProfileOf(seed, operations)
   const profile = plainProfileOf(seed, operations)
   const number = Number(/\d+$/.exec(seed)?.[0])

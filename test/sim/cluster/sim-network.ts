@@ -51,6 +51,8 @@ export class SimNetwork {
   readonly #cloggedUntilMs = new Map<string, number>()
   readonly #lagsMs = new Map<string, number>()
   #lateUntilMs = 0
+  /** Nodes that reach no other. `mend` leaves them so. */
+  readonly isolated = new Set<string>()
   bytesUnderWay = 0
   faults: NetworkFaults = { ...noFaults }
   /** Called for each message that arrives. */
@@ -148,6 +150,7 @@ export class SimNetwork {
   }
 
   isCut(from: string, to: string): boolean {
+    if (this.isolated.size > 0 && (this.isolated.has(from) || this.isolated.has(to))) return true
     return this.#cut.size > 0 && this.#cut.has(linkOf(from, to))
   }
 

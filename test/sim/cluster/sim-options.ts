@@ -27,6 +27,8 @@ export type ClusterSimOptions = {
   readonly isPlaced?: boolean
   /** Time after which the cluster evicts a member that is down. Default: it never does. */
   readonly healAfterMs?: number
+  /** The cluster has 64 partitions while it runs, so that an eviction is cheap. */
+  readonly hasFewPartitions?: boolean
   readonly durability?: Durability
   /** The number of nodes in each site, which add up to `nodes`. Default: all are in one site. */
   readonly sites?: readonly number[]
@@ -113,6 +115,7 @@ export type ClusterSimResult = {
   readonly ops: number
   readonly acked: number
   readonly faults: Counts
+  readonly evictions: number
   /** Shows how often the run used each rule for reads (src/buckets/available/reads.ts). */
   readonly settledReads: Counts
   /** See `SimNode.confirmations` and `BoundsOracle.counts`. */

@@ -41,10 +41,12 @@ import {
   type WriteTask,
 } from './available-tasks.ts'
 import { acksAt, acksOf } from './checkers/acks.ts'
+import { evictedIn } from './checkers/evictions.ts'
 import type { Space } from './checkers/history.ts'
-import type { ClusterSim } from './cluster-sim.ts'
+import { valuesOf } from './checkers/observer.ts'
 import type { SimNode } from './sim-node.ts'
 import { taskKinds } from './strong/strong-tasks.ts'
+import type { WorkloadHost } from './workload-host.ts'
 
 export const featureKinds = [
   'buckets',
@@ -135,7 +137,7 @@ const fleetingMax = 6
 const ttlsMs = [200, 1500, 6000, 36_000_000]
 
 export class Workload {
-  readonly #sim: ClusterSim
+  readonly #sim: WorkloadHost
   readonly #features: ReadonlySet<Feature>
   readonly #spaces = new Map<number, Space>()
   #bucketsMade = 0
@@ -145,7 +147,7 @@ export class Workload {
   /** Number of responses that have degraded. */
   degraded = 0
 
-  constructor(sim: ClusterSim) {
+  constructor(sim: WorkloadHost) {
     this.#sim = sim
     this.#features = new Set(sim.options.features)
   }
@@ -177,11 +179,11 @@ export class Workload {
   }
 
   #next(client: Client): void {
-    const { options, isHealed, events, random } = this.#sim
+    const { options, isHealed, random } = this.#sim
     if (this.#started >= options.operations || isHealed) return
     this.#started++
     // Most pauses are short: the previous operation may not have reached all replicas yet.
-    events.after(random.fraction() ** 4 * (options.thinkMsMax ?? thinkMsDefault), () => this.#operate(client))
+    this.#sim.think(random.fraction() ** 4 * (options.thinkMsMax ?? thinkMsDefault), () => this.#operate(client))
   }
 
   /** Reads every key at one node. */
@@ -191,7 +193,7 @@ export class Workload {
     // Like other requests that must succeed, these need the time to notice a silent replica.
     const timeoutMs = timeoutsMs.at(this.#sim.mustServe(at) ? -1 : 0)!
     for (const key of keys) {
-      const attempt = this.#newAttempt(client, topology.buckets[0]!, [{ key, r: undefined }], at, 0)
+      const attempt = this.#newAttempt(client, this.#sim.bucketsIn(topology)[0]!, [{ key, r: undefined }], at, 0)
       this.#send(attempt, timeoutMs, (results) => this.#take(attempt, results))
     }
   }
@@ -201,14 +203,15 @@ export class Workload {
     this.writeAll('delete', keys, node)
   }
 
-  /** Puts or deletes keys without a context, by default each at any node. */
-  writeAll(kind: 'put' | 'delete', keys: readonly string[], node?: SimNode): void {
-    const bucket = this.#sim.topology.buckets[0]!
+  /** Puts or deletes keys without a context, by default each at any node and at a random level. */
+  writeAll(kind: 'put' | 'delete', keys: readonly string[], node?: SimNode, w?: QuorumLevel): void {
+    const bucket = this.#sim.bucketsIn(this.#sim.topology)[0]!
     const client: Client = { index: -1, keys, key: '', seen: new Map() }
     for (const key of keys) {
       const at = node ?? this.#sim.anyServing()
       if (at === undefined) return
-      const drawn = drawWriteTask(this.#taskContext(client, bucket), key, kind)
+      const task = drawWriteTask(this.#taskContext(client, bucket), key, kind)
+      const drawn = w === undefined ? task : { ...task, options: { ...task.options, w } }
       const attempt = this.#newAttempt(client, bucket, [drawn], at, 0)
       this.#beginAttempt(drawn, attempt, timeoutsMs[0]!)
       this.#send(attempt, timeoutsMs[0]!, (results) => this.#take(attempt, results))
@@ -340,7 +343,7 @@ export class Workload {
     common: BatchRequestOptions,
     done: (results: readonly DataOperationResult[]) => void,
   ): void {
-    const { router } = node
+    const router = this.#sim.routerOf(attempt.at)
     const operations = attempt.drawn.map((each) => this.#operationOf(each, attempt))
     const fail = (error: SunwiseError): void => done(operations.map(({ op }) => ({ op, error })))
     // Like a real client, look up the bucket at this node.
@@ -401,7 +404,7 @@ export class Workload {
   /** Returns a random bucket that the node knows, usually the default one. */
   #bucketAt(at: SimNode): TopologyBucket {
     const { random } = this.#sim
-    const { buckets } = at.node.topology!
+    const buckets = this.#sim.bucketsIn(at.node.topology!)
     return buckets.length === 1 || random.chance(1, 2) ? buckets[0]! : random.pick(buckets)
   }
 
@@ -433,16 +436,28 @@ export class Workload {
     if ('error' in result) return this.#sim.note('r', name, result.error.code, 0)
     if (result.op !== 'get') return
     const { receipt, context } = result.response
-    const shown = this.#sim.valuesOf(result.response)
+    const shown = valuesOf(result.response)
     this.#sim.note('r', name, '', shown.length)
     // Reads in a batch use the bucket's level.
     const level = (drawn.length === 1 ? r : undefined) ?? bucket.r
-    const acks = acksOf(receipt, level, space)
+    const counted = acksOf(receipt, level, space)
+    const acks = counted === 1 && this.#isOfEvicted(receipt) ? 0 : counted
     const site = this.#siteOf(attempt, level, receipt)
     const isRead = this.#staysWith(acks, space) && !this.#sim.isOfVictimAlone(receipt)
     const response = { space, key: name, shown, beganMs, endedMs: events.nowMs, acks, site, isRead, after }
     history.observations.push(response)
     client.seen.set(name, { context, response })
+  }
+
+  /**
+   * Whether only a node has responded that the others have evicted. If n2 is cut off, it cannot know
+   * that, and a write to all replicas no longer includes it (docs/reference/guarantees.md).
+   */
+  #isOfEvicted({ nodes }: Receipt): boolean {
+    const { topology } = this.#sim
+    const isOut = (id: string): boolean =>
+      evictedIn(topology).includes(id) || !topology.members.some(({ nodeId }) => nodeId === id)
+    return topology.healAfterMs > 0 && nodes?.every(({ node }) => isOut(node)) === true
   }
 
   /** Returns the site of the replicas that have responded. Undefined: there are some in every site. */

@@ -1,4 +1,5 @@
 /** Lets a `ClusterSim` recover after its faults have ended, and checks its replicas and its history. */
+
 import assert from 'node:assert/strict'
 import type { Topology } from '../../../../src/cluster/topology/topology.ts'
 import { encodeTopology } from '../../../../src/cluster/topology/topology-codec.ts'
@@ -9,6 +10,7 @@ import type { MergingWorkload } from '../merging/merging-workload.ts'
 import { bytesQueuedMax } from '../sim-network.ts'
 import type { SimNode } from '../sim-node.ts'
 import type { StrongWorkload } from '../strong/strong-workload.ts'
+import { evictedIn } from './evictions.ts'
 import { partitionOf } from './observer.ts'
 
 const phaseTwoMs = 120_000
@@ -85,7 +87,11 @@ function checkStrong(sim: ClusterSim, strong: StrongWorkload): void {
 function passUntilMoved(sim: ClusterSim): void {
   const endMs = sim.events.nowMs + movesMs
   const isChanging = (): boolean => sim.nodes.some((each) => each.isUp && each.node.topologyLog.changesPending > 0)
-  while (isChanging() || !sim.isAtRest) {
+  // An evicted node must join again.
+  const isAnyOut = (): boolean =>
+    sim.faults.absences !== undefined &&
+    (evictedIn(sim.topology).length > 0 || sim.topology.members.length < sim.founds.members.length)
+  while (isChanging() || !sim.isAtRest || isAnyOut()) {
     assert.ok(sim.events.nowMs < endMs, `The moves under way do not end: ${sim.explain()}`)
     sim.pass(quietStepMs)
   }

@@ -7,8 +7,8 @@ import { partitionOfKey } from '../../../../src/model/slots.ts'
 import { ActorRegistry } from '../../../../src/model/versions/actor-registry.ts'
 import { join, returnedVersions, type Version, type VersionSet } from '../../../../src/model/versions/version-set.ts'
 import { toBytes } from '../../../support/bytes.ts'
-import type { ClusterSim } from '../cluster-sim.ts'
 import type { SimNode } from '../sim-node.ts'
+import type { WorkloadHost } from '../workload-host.ts'
 import { acksAt } from './acks.ts'
 import { DotLedger } from './dot-ledger.ts'
 import type { Observation, Space } from './history.ts'
@@ -17,11 +17,11 @@ import type { Observation, Space } from './history.ts'
 type OwnObservation = Observation & { readonly shown: readonly number[]; readonly node: string; readonly text: string }
 
 export class Observer {
-  readonly #sim: ClusterSim
+  readonly #sim: WorkloadHost
   readonly #dots = new DotLedger()
   readonly #actors = new ActorRegistry()
 
-  constructor(sim: ClusterSim) {
+  constructor(sim: WorkloadHost) {
     this.#sim = sim
   }
 
@@ -112,15 +112,17 @@ export class Observer {
         }),
       )
     }
-    this.#sim.runUntil(() => observations.length === locations.length, 20_000)
+    this.#await(() => observations.length === locations.length, 20_000)
     return observations
   }
 
   /** Returns the keys of all available buckets that were not deleted. */
   locations(): readonly { readonly bucket: TopologyBucket; readonly key: string }[] {
-    const buckets = this.#sim.topology.buckets.filter(
-      (bucket) => bucket.consistency === 'available' && this.#sim.workload.spaceOf(bucket).deletionMs === Infinity,
-    )
+    const buckets = this.#sim
+      .bucketsIn(this.#sim.topology)
+      .filter(
+        (bucket) => bucket.consistency === 'available' && this.#sim.workload.spaceOf(bucket).deletionMs === Infinity,
+      )
     return buckets.flatMap((bucket) => this.#sim.keysOf(bucket).map((key) => ({ bucket, key })))
   }
 
@@ -164,7 +166,7 @@ export class Observer {
    * Returns the encoded versions of a key on one node. With `isForRepair`, the node responds like
    * for a repair, even if it has lost data.
    */
-  held(at: SimNode, key: string, ofBucket: number, isForRepair = false): Uint8Array {
+  held(at: SimNode, key: string, ofBucket: number = this.#sim.bucket.id, isForRepair = false): Uint8Array {
     let held: Uint8Array | undefined
     const done = (_: unknown, found: { readonly set: Uint8Array } | undefined): void => {
       held = found?.set
@@ -176,8 +178,12 @@ export class Observer {
         done,
       ),
     )
-    this.#sim.runUntil(() => held !== undefined, 5000)
+    this.#await(() => held !== undefined, 5000)
     return held!
+  }
+
+  #await(isDone: () => boolean, limitMs: number): void {
+    assert.ok(this.#sim.passUntil(isDone, limitMs), 'stuck: a replica does not respond to the checker')
   }
 }
 

@@ -2,12 +2,14 @@
  * Lets the faults of a `ClusterSim` strike at random times, and ends them. Its table adds the faults
  * that need clients, a topology or a state of their own to the shared ones.
  */
+
 import assert from 'node:assert/strict'
 import { toBytes } from '../../../support/bytes.ts'
 import { checkLimits, oldNewsMs, quietStepMs } from '../checkers/final-checks.ts'
 import type { ClusterSim } from '../cluster-sim.ts'
 import type { SimNode } from '../sim-node.ts'
 import { siteKinds } from '../sim-sites.ts'
+import { Absences, absenceKinds } from './absences.ts'
 import { Ambushes, ambushKinds } from './ambushes.ts'
 import { changeFactor, changeSome, moveSome } from './changes.ts'
 import { drawAbsenceMs, type Fault } from './fault.ts'
@@ -32,6 +34,7 @@ export class ClusterFaults {
   #ambushes: Ambushes | undefined
   wrongClocks: WrongClocks | undefined
   readonly slowDisks: SlowDisks | undefined
+  readonly absences: Absences | undefined
   readonly #upgrades: Upgrades | undefined
   /** No fault strikes while a node starts from an old image. */
   isRollingBack = false
@@ -55,6 +58,7 @@ export class ClusterFaults {
       end: () => this.wrongClocks?.end(),
     })),
     ...faultsOf(siteKinds, (kind) => ({ strike: ({ sites }) => sites.strike(kind) })),
+    ...faultsOf(absenceKinds, (kind) => ({ isForVictim: true, strike: () => this.absences!.strike(kind) })),
     ...sharedFaults,
     partition: { ...sharedFaults.partition, end: mendLinks },
     lostDisk: {
@@ -70,7 +74,7 @@ export class ClusterFaults {
       isForVictim: true,
       strike: ({ nodes, random }, node) => {
         // Without a witness of its later state, a node cannot notice that it was set back.
-        if (!node.isUp || nodes.every((other) => other === node || !other.isUp)) return
+        if (!node.isUp || this.absences?.isAway || nodes.every((other) => other === node || !other.isUp)) return
         if (!node.hasSnapshot || random.chance(1, 4)) node.takeSnapshot()
         else this.#rollBack(node)
       },
@@ -96,6 +100,7 @@ export class ClusterFaults {
     const { faults } = sim.options
     this.#sim = sim
     this.slowDisks = faults.includes('slowDisk') ? new SlowDisks(sim) : undefined
+    this.absences = absenceKinds.some((kind) => faults.includes(kind)) ? new Absences(sim) : undefined
     this.#upgrades = faults.includes('upgrade') ? new Upgrades(sim) : undefined
   }
 
@@ -115,7 +120,7 @@ export class ClusterFaults {
     events.after((20 + random.fraction() * 500) / (options.faultRate ?? 1), () => {
       if (sim.isHealed) return
       checkLimits(sim)
-      if (!this.isRollingBack) this.#strike(random.pick(options.faults))
+      if (!this.isRollingBack && this.absences?.admitsFault() !== false) this.#strike(random.pick(options.faults))
       this.plan()
     })
   }

@@ -1,6 +1,7 @@
 /** The names of all faults, in the groups from which profiles draw them. */
 
 import type { siteKinds } from '../sim-sites.ts'
+import type { absenceKinds } from './absences.ts'
 import type { ambushKinds } from './ambushes.ts'
 import type { slowDiskKinds } from './slow-disks.ts'
 import type { upgradeKinds } from './upgrades.ts'
@@ -74,7 +75,11 @@ export const oneNodeKinds = ['oneNode'] as const
 export const lastNodeKinds = ['lastNode'] as const
 /** Not a fault: a key is overwritten with large values, so that replicas reclaim space. */
 export const churnKinds = ['churn'] as const
+/** All nodes lose power at once. */
+export const blackoutKinds = ['blackout'] as const
 export type FaultKind = (
+  | typeof absenceKinds
+  | typeof blackoutKinds
   | typeof ambushKinds
   | typeof churnKinds
   | typeof mergeKinds

@@ -41,6 +41,11 @@ export const networkFaults = {
 const processFaults = {
   kill: { strike: (sim, node) => sim.stop(node, () => node.kill()) },
   power: { strike: (sim, node) => sim.stop(node, () => node.cutPower()) },
+  blackout: {
+    strike: (sim) => {
+      for (const node of sim.nodes) sim.stop(node, () => node.cutPower())
+    },
+  },
   shard: { strike: (_, node) => node.restartShard(false) },
   pause: {
     strike: (sim, node) => {

@@ -44,7 +44,8 @@ export class Upgrades {
    * handshakes that their release is too old, and the simulated network has none.
    */
   #keepsDirectory({ name, nodeId }: SimNode): boolean {
-    const { victimId, memberNames, options } = this.#sim
+    const { victim, victimId, memberNames, options } = this.#sim
+    if (nodeId === victim.nodeId && options.faults.includes('absence')) return false
     return nodeId !== victimId && memberNames.includes(name) && !options.faults.includes('members')
   }
 

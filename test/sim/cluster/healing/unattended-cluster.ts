@@ -3,6 +3,7 @@
  * as by an autoscaling group, while clients write. Every eviction is checked against what has
  * really happened to its node.
  */
+
 import assert from 'node:assert/strict'
 import type { WaitReason } from '../../../../src/cluster/healing/healing-report.ts'
 import { withBucket } from '../../../../src/cluster/topology/buckets.ts'
@@ -10,31 +11,50 @@ import { standingOf } from '../../../../src/cluster/topology/former-members.ts'
 import type { TopologyChange } from '../../../../src/cluster/topology/proposals.ts'
 import { changeHealAfter, changeMetadata } from '../../../../src/cluster/topology/transitions.ts'
 import { ClusterLimits } from '../../../../src/config.ts'
-import type { Counts } from '../../../support/counts.ts'
+import { FrameKind } from '../../../../src/engine/frames/frame.ts'
 import { lowerLimits } from '../../../support/limits.ts'
+import { Evictions, evictedIn } from '../checkers/evictions.ts'
+import { TraceHash } from '../checkers/trace-hash.ts'
 import { type Flags, LifecycleCluster, type LifecycleNode } from '../lifecycle/lifecycle-cluster.ts'
-import { UnattendedClient } from './unattended-client.ts'
+import { hasKind } from '../packets.ts'
+import type { SimNode } from '../sim-node.ts'
+import { BucketClients } from './bucket-clients.ts'
+import { ShortFaults } from './short-faults.ts'
 
 export const healAfterMs = ClusterLimits.healAfterMsMin
 /** Tombstones are purged after this time, instead of after a minute. */
 const graceMs = 6000
 /** After this time, a cluster that keeps no tombstones for a node has purged them. */
 export const purgeMs = 2 * graceMs + 4000
-/** The short faults, which cause no eviction by themselves. */
-const shortFaults = ['kill', 'power', 'pause', 'isolate', 'link', 'blackout'] as const
-const faultsMs = [20, 400, 1500, 4000]
+/** A short run has about a tenth of the operations of a long one. */
+const loads = { short: { clients: 2, thinkMsMax: 16_000 }, long: { clients: 4, thinkMsMax: 2000 } }
+/** After this time, every request has ended and every short fault is over. */
+const drainMs = 5000
 const watchMs = 100
 /** The driver acts on reports that are some seconds old, and its proposal may be delayed by faults. */
 const evidenceAgeMsMax = 20_000
 
 type Link = readonly [from: LifecycleNode, to: LifecycleNode]
 
+export type UnattendedOptions = {
+  readonly length: keyof typeof loads
+  /** Whether machines die for good, or are forgotten. Writes that only one replica has may then be lost. */
+  readonly losesMachines: boolean
+}
+
 export class UnattendedCluster extends LifecycleCluster {
   readonly #limits = lowerLimits({ expiryGraceMs: graceMs, stampAgeMsMax: graceMs })
-  readonly client = new UnattendedClient(this)
+  readonly seed: string
+  readonly options: UnattendedOptions
+  /** One for each bucket. */
+  readonly clients: BucketClients[] = []
+  phase: 'running' | 'draining' | 'settled' = 'running'
+  /** What the clients have found wrong during the run. */
+  readonly violations: string[] = []
+  readonly hash = new TraceHash()
   /** The nodes that were evicted, once for each eviction. */
   readonly evictions: LifecycleNode[] = []
-  readonly faults: Counts = {}
+  readonly faults = new ShortFaults(this)
   /** What has happened, for the report of a violation. */
   readonly history: string[] = []
   /** The nodes that the story has stopped. Faults do not start them. */
@@ -42,9 +62,15 @@ export class UnattendedCluster extends LifecycleCluster {
   readonly #cuts = new Set<readonly Link[]>()
   /** By node: since when it is away, and when it was last away for `heal-after`. */
   readonly #absences = new Map<LifecycleNode, { sinceMs: number; overdueAtMs: number }>()
-  #beingEvicted = new Set<string>()
-  #faultsLeft = 0
-  #calmAtMs = 0
+  readonly #evictions = new Evictions()
+
+  constructor(seed: string, options: UnattendedOptions = { length: 'short', losesMachines: true }) {
+    super(seed)
+    this.seed = seed
+    this.options = options
+    this.onDeath = (node) => this.startLater(node, 500)
+    this.network.asksForDot = (bytes) => hasKind(bytes, FrameKind.write, FrameKind.edit, FrameKind.apply)
+  }
 
   override [Symbol.dispose](): void {
     using _ = this.#limits
@@ -56,12 +82,24 @@ export class UnattendedCluster extends LifecycleCluster {
     return this.nodes.filter((node) => !node.isRetired)
   }
 
+  nodeOf(sim: SimNode): LifecycleNode {
+    return this.nodes.find((node) => node.sim === sim)!
+  }
+
   note(what: string): void {
     this.history.push(`at ${Math.round(this.events.nowMs)} ms, ${what}`)
+    this.hash.note('h', this.events.nowMs, what, '', this.network.sent)
   }
 
   /** Founds a cluster with a node for each entry, and starts the clients. `more` are further settings. */
   begin(placements: readonly Flags[], ...more: readonly TopologyChange[]): LifecycleNode[] {
+    const nodes = this.foundWith(placements, ...more)
+    this.startClients()
+    return nodes
+  }
+
+  /** Like `begin`, but starts no clients. */
+  foundWith(placements: readonly Flags[], ...more: readonly TopologyChange[]): LifecycleNode[] {
     const join = placements.map((_, index) => `n${index}`)
     const nodes = placements.map((flags, index) => this.add({ join, name: `db${index}`, ...flags }))
     assert.ifError(this.wait(nodes[0]!.init()).error)
@@ -77,29 +115,61 @@ export class UnattendedCluster extends LifecycleCluster {
       assert.equal(this.wait(reply).result, 'decided')
     }
     this.settle(nodes)
-    this.client.start()
     this.#watch()
-    this.pass(2000)
     return nodes
   }
 
-  /** Lets up to `count` short faults strike at random times, and makes the network unreliable. */
-  addFaults(count: number): void {
-    const { random, network } = this
-    network.faults.delayMsMax = random.pick([0, 5, 100])
-    network.faults.lossOneIn = random.pick([0, 0, 200])
-    this.#faultsLeft = count
-    this.#planFault()
+  /** Writes the quiet keys to all replicas, and lets clients race on the others. */
+  startClients(): void {
+    const { sim } = this.nodes[0]!
+    const { clients, thinkMsMax } = loads[this.options.length]
+    for (const { id } of this.topology!.buckets) {
+      const ofBucket = new BucketClients(this, sim.node.bucket(id)!, { thinkMsMax })
+      this.clients.push(ofBucket)
+      ofBucket.editAt(sim, 'all')
+      ofBucket.clients.begin(clients)
+    }
+    this.pass(1000)
+    this.faults.flushVictim()
+    this.pass(1000)
   }
 
-  /** Waits until the faults have ended and the running nodes are the members. Checks all keys. */
+  /** Changes the quiet keys at one node, as its clients do while it is cut off. */
+  editAt({ sim }: LifecycleNode): void {
+    for (const each of this.clients) each.editAt(sim, 'one')
+  }
+
+  deleteMostAt({ sim }: LifecycleNode): void {
+    for (const each of this.clients) each.deleteMostAt(sim)
+  }
+
+  /** Waits until the faults have ended and the running nodes are the members. Checks all buckets. */
   end(): void {
-    this.#faultsLeft = 0
-    this.network.faults.lossOneIn = 0
-    this.until('the faults end', () => this.events.nowMs > this.#calmAtMs)
-    this.settle(this.running)
-    this.client.checkAll(this.running)
+    const { running } = this
+    this.faults.end()
+    this.settle(running)
+    this.phase = 'draining'
+    this.faults.victim?.scrub()
+    this.pass(drainMs)
+    this.settle(running)
+    this.#compareReplicas(running.map(({ sim }) => sim))
+    this.phase = 'settled'
+    for (const each of this.clients) each.check()
+    assert.ok(this.violations.length === 0, this.violations[0])
+    for (const { sim } of running) sim.checkTrees()
     for (const { failure } of this.nodes) assert.ifError(failure)
+  }
+
+  /** A write that has failed may be on one replica, until an exchange finds it. */
+  #compareReplicas(nodes: readonly SimNode[]): void {
+    const resyncingOf = ({ resyncing, node }: SimNode): readonly number[] =>
+      resyncing.filter((partition) => node.repair.replicaManager.othersOf(partition).length > 0)
+    this.until('all hints are delivered', () => nodes.every(({ node }) => node.repair.hints.count === 0))
+    for (const each of nodes)
+      for (const partition of resyncingOf(each)) each.node.repair.exchanges.repairFirst(partition)
+    this.until('all lost data is back', () => nodes.every((each) => each.isMended && resyncingOf(each).length === 0))
+    for (const each of nodes) each.act(({ repair }) => repair.backlogs.repairAll())
+    this.until('all replicas are compared', () => nodes.every(({ node }) => !node.repair.hasWork))
   }
 
   // What happens to machines.
@@ -121,11 +191,17 @@ export class UnattendedCluster extends LifecycleCluster {
     this.note(`${node.sim.name} starts again`)
     this.#stopped.delete(node)
     node.start({ join: this.#addresses(), ...flags })
+    this.faults.greet(node.sim)
+  }
+
+  /** Starts a node after a fault, unless the story has stopped it by then. */
+  startLater(node: LifecycleNode, downMs: number): void {
+    this.events.after(downMs, () => node.sim.isUp || this.#stopped.has(node) || node.start({ join: this.#addresses() }))
   }
 
   destroy(node: LifecycleNode): void {
+    assert.ok(this.options.losesMachines, 'The checkers know that machines die')
     this.stop(node)
-    this.client.mayLoseWeakWrites = true
     node.retire()
   }
 
@@ -169,7 +245,7 @@ export class UnattendedCluster extends LifecycleCluster {
   }
 
   untilEvicted(node: LifecycleNode): void {
-    const isOut = (): boolean => this.#beingEvicted.has(node.nodeId) || this.standingOf(node) !== 'member'
+    const isOut = (): boolean => evictedIn(this.topology!).includes(node.nodeId) || this.standingOf(node) !== 'member'
     this.until(`${node.sim.name} is evicted`, isOut)
   }
 
@@ -196,42 +272,12 @@ export class UnattendedCluster extends LifecycleCluster {
       if (!isAway) absence.sinceMs = nowMs
       if (nowMs - absence.sinceMs >= healAfterMs / 2) absence.overdueAtMs = nowMs
     }
-    const { members, evicted } = this.topology!
-    const now = new Set([...members, ...evicted].flatMap(({ nodeId, eviction }) => (eviction ? nodeId : [])))
-    for (const node of this.nodes) {
-      if (!now.has(node.nodeId) || this.#beingEvicted.has(node.nodeId)) continue
+    for (const evicted of this.#evictions.note(this.topology!)) {
+      const node = this.nodes.find(({ nodeId }) => nodeId === evicted)!
       this.note(`${node.sim.name} is evicted`)
       this.evictions.push(node)
       const wasAway = nowMs - this.#absences.get(node)!.overdueAtMs < evidenceAgeMsMax
       assert.ok(wasAway, `evicted: ${node.sim.name} was not away for long`)
     }
-    this.#beingEvicted = now
-  }
-
-  // Short faults.
-
-  #planFault(): void {
-    this.events.after(this.random.between(500, 15_000), () => {
-      if (this.#faultsLeft-- <= 0) return
-      const fault = this.random.pick(shortFaults)
-      const [node, other] = this.random.shuffle(this.running) as [LifecycleNode, LifecycleNode]
-      const forMs = this.random.pick(faultsMs)
-      this.note(`${fault} of ${node.sim.name} for ${forMs} ms`)
-      Object.assign(this.faults, { [fault]: (this.faults[fault] ?? 0) + 1 })
-      this.#calmAtMs = Math.max(this.#calmAtMs, this.events.nowMs + forMs)
-      if (fault === 'blackout') for (const each of this.running) this.#crash(each, true, forMs * this.random.fraction())
-      else if (fault === 'isolate') this.events.after(forMs, this.separate([node]))
-      else if (fault === 'link') this.events.after(forMs, this.separate([node], [other]))
-      else if (fault !== 'pause') this.#crash(node, fault === 'power', forMs)
-      else if (node.sim.isUp) node.sim.pause(forMs)
-      this.#planFault()
-    })
-  }
-
-  #crash(node: LifecycleNode, losesPower: boolean, forMs: number): void {
-    if (!node.sim.isUp) return
-    if (losesPower) node.sim.cutPower()
-    else node.sim.kill()
-    this.events.after(forMs, () => node.sim.isUp || this.#stopped.has(node) || node.start({ join: this.#addresses() }))
   }
 }

@@ -1,20 +1,23 @@
 /**
  * The seeds `heal-N`, in which nobody operates the cluster. The number chooses one of the stories
  * below, and the seed everything else. Each story must end with exactly the running nodes as
- * members, and with every key as its clients were promised (unattended-client.ts).
+ * members, and with every key as its clients were promised (bucket-clients.ts). The seeds
+ * `heal-short-N` have fewer operations and faults, for tests.
  */
 import assert from 'node:assert/strict'
 import { blockedMovesOf } from '../../../../src/cluster/topology/moves.ts'
 import { changeReplicationFactor } from '../../../../src/cluster/topology/transitions.ts'
 import { lowerLimits } from '../../../support/limits.ts'
-import { TraceHash } from '../checkers/trace-hash.ts'
+import { HistoryViolation } from '../checkers/history.ts'
 import type { ClusterSimResult } from '../cluster-sim.ts'
 import type { Flags, LifecycleNode } from '../lifecycle/lifecycle-cluster.ts'
 import { healAfterMs, purgeMs, UnattendedCluster } from './unattended-cluster.ts'
 
 export const healingPrefix = 'heal-'
 
-const faultsMax = 5
+export const shortHealingPrefix = 'heal-short-'
+
+const faultsMax = { short: 5, long: 20 }
 const plain = (count: number, flags: Flags = {}): Flags[] => new Array(count).fill(flags)
 const twoSites = (east: number, west: number): Flags[] => [
   ...plain(east, { site: 'east' }),
@@ -25,9 +28,13 @@ const twoSites = (east: number, west: number): Flags[] => [
 function victimAmong(run: UnattendedCluster, size: number): LifecycleNode {
   const { random } = run
   const site = random.chance(1, 4) ? random.pick(['east', 'west']) : undefined
-  const nodes = run.begin(site === undefined ? plain(size) : site === 'east' ? twoSites(size, 3) : twoSites(3, size))
-  run.addFaults(faultsMax)
-  return random.pick(nodes.filter(({ wanted }) => wanted.site === site))
+  const nodes = run.foundWith(
+    site === undefined ? plain(size) : site === 'east' ? twoSites(size, 3) : twoSites(3, size),
+  )
+  const victim = random.pick(nodes.filter(({ wanted }) => wanted.site === site))
+  run.faults.begin(victim.sim, faultsMax[run.options.length])
+  run.startClients()
+  return victim
 }
 
 /** Lets a node take writes that no other has and stop. The others then delete most keys. */
@@ -35,12 +42,12 @@ function leaveWithOwnWrites(run: UnattendedCluster, node: LifecycleNode): void {
   run.until('it serves', () => node.state === 'serving')
   const mend = run.separate([node])
   run.pass(2500)
-  if (node.state === 'serving') run.client.editAt(node)
+  if (node.state === 'serving') run.editAt(node)
   run.pass(1000)
   run.stop(node)
   mend()
   run.pass(1500)
-  run.client.deleteMostAt(run.servingNode())
+  run.deleteMostAt(run.servingNode())
 }
 
 function untilRebuilt(run: UnattendedCluster, node: LifecycleNode): void {
@@ -88,7 +95,7 @@ const stories = {
    */
   secondDeath(run) {
     const [first, second] = run.random.shuffle(run.begin(plain(5))) as [LifecycleNode, LifecycleNode]
-    run.addFaults(2)
+    run.faults.begin(first.sim, 2)
     run.destroy(first)
     run.untilEvicted(first)
     run.stop(second)
@@ -119,7 +126,7 @@ const stories = {
     const node = victimAmong(run, 4)
     leaveWithOwnWrites(run, node)
     untilRebuilt(run, node)
-    run.client.deleteMostAt(run.servingNode())
+    run.deleteMostAt(run.servingNode())
     run.pass(purgeMs)
     run.resume(node, run.random.chance(1, 3) ? { address: 'elsewhere' } : {})
   },
@@ -128,7 +135,7 @@ const stories = {
     const node = victimAmong(run, 4)
     const mend = run.separate([node])
     untilRebuilt(run, node)
-    run.client.deleteMostAt(run.servingNode(node))
+    run.deleteMostAt(run.servingNode(node))
     run.pass(run.random.pick([0, purgeMs]))
     mend()
     run.until('it is back', () => run.standingOf(node) === 'member')
@@ -161,10 +168,9 @@ const stories = {
   isForgotten(run) {
     using _ = lowerLimits({ rejoinMsMax: 1000 })
     const node = victimAmong(run, 4)
-    run.client.mayLoseWeakWrites = true
     leaveWithOwnWrites(run, node)
     run.until('it is forgotten', () => run.standingOf(node) === 'unknown')
-    run.client.deleteMostAt(run.servingNode())
+    run.deleteMostAt(run.servingNode())
     run.pass(purgeMs)
     run.resume(node)
     run.until('it waits for an operator', () => node.state === 'forgotten')
@@ -268,36 +274,41 @@ const stories = {
 
 export type HealingStory = keyof typeof stories
 export const healingStories = Object.keys(stories) as HealingStory[]
+/** These stories lose machines. */
+const losing: readonly HealingStory[] = ['replaced', 'diesDuringJoin', 'joinerDies', 'secondDeath', 'isForgotten']
 /** The stories from here on must end without any eviction. */
 const firstQuiet = healingStories.indexOf('noSpareNode')
 
 /** Runs a seed such as `heal-42`. */
 export function runUnattended(seed: string): ClusterSimResult {
   const beganMs = performance.now()
-  const index = (Number(seed.slice(healingPrefix.length)) || 0) % healingStories.length
+  const index = Number(/\d+$/.exec(seed)?.[0] ?? 0) % healingStories.length
   const story = healingStories[index]!
-  using run = new UnattendedCluster(seed)
+  const length = seed.startsWith(shortHealingPrefix) ? 'short' : 'long'
+  using run = new UnattendedCluster(seed, { length, losesMachines: losing.includes(story) })
   const violations: string[] = []
   try {
     stories[story](run)
     run.end()
     assert.ok(index < firstQuiet || run.evictions.length === 0, `evicted: ${run.evictions[0]?.sim.name} had to stay`)
   } catch (error) {
-    const what = error instanceof assert.AssertionError ? error.message : (error as Error).stack
+    const what =
+      error instanceof assert.AssertionError || error instanceof HistoryViolation
+        ? error.message
+        : (error as Error).stack
     violations.push([what, `in the story "${story}"`, ...run.history].join('\n  '))
   }
-  const hash = new TraceHash()
-  for (const line of run.history) hash.note('h', run.events.nowMs, line, '', run.network.sent)
-  const { writes } = run.client
+  const sum = (of: 'finished' | 'acked'): number => run.clients.reduce((total, { clients }) => total + clients[of], 0)
   return {
     seed,
     nodes: run.nodes.length,
-    ops: writes.length,
-    acked: writes.filter(({ reply }) => reply.result !== undefined).length,
-    faults: { ...run.faults, eviction: run.evictions.length },
+    ops: sum('finished'),
+    acked: sum('acked'),
+    faults: run.faults.counts,
+    evictions: run.evictions.length,
     settledReads: {},
     coldReads: {},
-    hash: hash.hex,
+    hash: run.hash.hex,
     violations,
     simulatedSeconds: Math.round(run.events.nowMs) / 1000,
     wallSeconds: Math.round(performance.now() - beganMs) / 1000,

@@ -3,6 +3,7 @@
  * ones do. The caller is their operator and their client. The cluster has few partitions, so that a
  * join is cheap. After each event it checks what must always hold.
  */
+
 import assert from 'node:assert/strict'
 import type { SunwiseError } from '../../../../src/base/errors.ts'
 import { SeededRandom } from '../../../../src/base/seeded-random.ts'
@@ -12,23 +13,20 @@ import { admissionCodec } from '../../../../src/cluster/membership/admission.ts'
 import { Channel } from '../../../../src/cluster/replica/peer-network.ts'
 import type { Topology } from '../../../../src/cluster/topology/topology.ts'
 import { topologyLogCodec } from '../../../../src/cluster/topology/topology-log-messages.ts'
-import { Limits, RepairLimits } from '../../../../src/config.ts'
+import { RepairLimits } from '../../../../src/config.ts'
 import type { MemberSettings } from '../../../../src/member/lifecycle/lifecycle-options.ts'
 import type { LifecycleState } from '../../../../src/member/lifecycle/member-lifecycle.ts'
 import type { Callback, ResolvedBucket } from '../../../../src/model/requests.ts'
 import { ClusterAdmin } from '../../../../src/node/member/cluster-admin.ts'
 import { isAtRest } from '../../../cluster/topology/transition-invariants.ts'
 import { toBytes } from '../../../support/bytes.ts'
-import { lowerLimits } from '../../../support/limits.ts'
 import { acceptorOf, idOf } from '../cluster-sim.ts'
 import { EventQueue } from '../event-queue.ts'
+import { useFewPartitions } from '../few-partitions.ts'
 import { SimNetwork } from '../sim-network.ts'
 import { SimNode } from '../sim-node.ts'
 import type { SimHost } from '../sim-node-options.ts'
 
-/** The fewest that work, because the replica manager checks this many at each tick. */
-const partitions = 64
-const slots = (partitions * Limits.slots) / Limits.partitions
 /** Long, since a node that all others consider dead is contacted only now and then. */
 const patienceMs = 400_000
 const pollMs = 50
@@ -64,7 +62,7 @@ export class LifecycleNode implements SimHost {
       random: cluster.random.fork(name),
       host: this,
       send: (to, bytes) => cluster.network.send(this.address, to, bytes),
-      died: () => assert.fail(`${name} died`),
+      died: () => cluster.onDeath(this),
       founds: undefined,
       seeds: [],
       acceptor: acceptorOf(name),
@@ -210,7 +208,7 @@ export class LifecycleNode implements SimHost {
 }
 
 export class LifecycleCluster implements Disposable {
-  readonly #limits = lowerLimits({ partitions, slots })
+  readonly #limits = useFewPartitions()
   readonly events = new EventQueue()
   readonly random: SeededRandom
   readonly network: SimNetwork
@@ -221,6 +219,8 @@ export class LifecycleCluster implements Disposable {
   allowsOtherClusters = false
   /** Called at each change of state, save and message, with a text such as `seeking: gets vote`. */
   onStep: (node: LifecycleNode, step: string) => void = () => {}
+  /** Called when a process exits by itself, as after a disk error. */
+  onDeath: (node: LifecycleNode) => void = ({ sim }) => assert.fail(`${sim.name} died`)
   /** Returns whether a message of this type is lost. */
   drops: (to: LifecycleNode, type: string) => boolean = () => false
   readonly #seen = new Map<LifecycleNode, Pick<LifecycleNode, 'state' | 'topology'>>()

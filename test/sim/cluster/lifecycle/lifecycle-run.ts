@@ -273,6 +273,7 @@ export function runLifecycle(seed: string): ClusterSimResult {
     ops: run.writes.length,
     acked: run.acknowledged.length,
     faults: Object.fromEntries(byFault.entries().map(([fault, { length }]) => [fault, length])),
+    evictions: 0,
     settledReads: {},
     coldReads: {},
     hash: hash.hex,

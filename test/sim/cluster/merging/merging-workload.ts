@@ -21,8 +21,8 @@ import { ActorRegistry } from '../../../../src/model/versions/actor-registry.ts'
 import { hashContentType } from '../../../../src/model/versions/collection-format.ts'
 import { fieldIncrement, fieldPut, noEdit } from '../../../../src/model/versions/merging/edit.ts'
 import { type WriteNumber, WriteNumbers } from '../../../../src/model/write-numbers.ts'
-import type { ClusterSim } from '../cluster-sim.ts'
 import type { SimNode } from '../sim-node.ts'
+import type { WorkloadHost } from '../workload-host.ts'
 import { type MergingAttempt, MergingHistory, type MergingWrite } from './merging-history.ts'
 
 /**
@@ -35,6 +35,8 @@ export const mergingKeys = kinds.map((kind, index) => `{tag${index % 2}}${kind}$
 export const nxKeys = ['{tag0}claim0', '{tag1}claim1', '{tag0}limit']
 /** These keys are never deleted. Each write has its own long TTL, so a read shows whose expiry holds. */
 export const timedKeys = ['{tag0}timed-counter', '{tag1}timed-fields', '{tag0}timed-string']
+/** Only the stories of healing write these keys. */
+export const quietMergingKeys = Array.from({ length: 6 }, (_, index) => `quiet-total${index}`)
 const dayMs = 86_400_000
 /** Longer than any jump of a clock. */
 const limitTtlMs = 100 * dayMs
@@ -59,7 +61,7 @@ type Planned = Pick<MergingWrite, 'key' | 'field' | 'digit' | 'value' | 'removes
 
 export class MergingWorkload {
   readonly history = new MergingHistory()
-  readonly #sim: ClusterSim
+  readonly #sim: WorkloadHost
   /** The number of increments, by key and field. */
   readonly #increments = new Map<string, number>()
   readonly #knowledge = new Map<string, Map<string, number>>()
@@ -67,16 +69,17 @@ export class MergingWorkload {
   finished = 0
   acked = 0
 
-  constructor(sim: ClusterSim) {
+  constructor(sim: WorkloadHost) {
     this.#sim = sim
   }
 
   begin(clients: number): void {
-    const { random, network, events, options } = this.#sim
+    const { random, network, options } = this.#sim
     const { deliver } = network
     network.deliver = (from, to, bytes) => {
-      const known = this.#knowledgeOf(to)
-      for (const [node, atMs] of this.#knowledgeOf(from)) known.set(node, Math.max(atMs, known.get(node) ?? 0))
+      const known = this.#knowledgeOf(this.#sim.nameAt(to))
+      for (const [node, atMs] of this.#knowledgeOf(this.#sim.nameAt(from)))
+        known.set(node, Math.max(atMs, known.get(node) ?? 0))
       deliver(from, to, bytes)
     }
     const newWriteId = (): number => 1 + random.u32()
@@ -89,7 +92,7 @@ export class MergingWorkload {
         if (this.#started++ >= options.operations) return
         const done = (): void => {
           this.finished++
-          events.after(random.fraction() ** 2 * (options.thinkMsMax ?? 200), next)
+          this.#sim.think(random.fraction() ** 2 * (options.thinkMsMax ?? 200), next)
         }
         const key = random.pick(this.#sim.keys)
         const planned = random.chance(1, isTimed(key) ? 2 : 4) ? undefined : this.#plan(key)
@@ -102,7 +105,8 @@ export class MergingWorkload {
 
   get #keys(): readonly string[] {
     const { bucket, keys } = this.#sim
-    return [...mergingKeys, ...(bucket.nonExclusiveNx ? nxKeys : []), ...keys.filter(isTimed)]
+    const quiet = this.#sim.keysOf(bucket).filter((key) => quietMergingKeys.includes(key))
+    return [...mergingKeys, ...(bucket.nonExclusiveNx ? nxKeys : []), ...keys.filter(isTimed), ...quiet]
   }
 
   #knowledgeOf(node: string): Map<string, number> {
@@ -202,6 +206,7 @@ export class MergingWorkload {
     library: WriteNumbers | undefined,
     done: () => void,
     first?: SimNode,
+    level?: QuorumLevel,
   ): void {
     const sim = this.#sim
     const { events, random } = sim
@@ -217,7 +222,7 @@ export class MergingWorkload {
     let number = library && new NumberedWrite(library, key)
     const { clock, offsetMs } = sim.nodes[0]!
     const issuedAtMs = Math.floor(clock.epochMs() - offsetMs)
-    const w = this.#drawLevel() ?? (sim.bucket.w === 'one' ? 'one' : undefined)
+    const w = level ?? this.#drawLevel() ?? (sim.bucket.w === 'one' ? 'one' : undefined)
     let attempts = 0
 
     const end = (isAnswered: boolean): void => {
@@ -259,7 +264,7 @@ export class MergingWorkload {
         const identity = number && { ...identityOf(number), issuedAtMs, isRepeat }
         const options = { ...operation.options, w, identity, signal: sim.signalOf(signal), timeoutMs: leftMs }
         const beganMs = events.nowMs
-        node.router.mutate(node.bucket(sim.bucket.id)!, { ...operation, key, options }, (error, response) => {
+        sim.routerOf(at).mutate(node.bucket(sim.bucket.id)!, { ...operation, key, options }, (error, response) => {
           sim.note('w', write.label, error?.code ?? 'ok', 0)
           if (error?.outcome === 'none') write.attempts.splice(write.attempts.indexOf(sent), 1)
           sent.endedMs = Math.min(sent.endedMs, events.nowMs)
@@ -352,11 +357,13 @@ export class MergingWorkload {
     })
     at.request(timeoutMs, (node, leftMs) => {
       const beganMs = events.nowMs
-      node.router.get(node.bucket(sim.bucket.id)!, Buffer.from(key), { r, timeoutMs: leftMs }, (error, response) => {
-        if (error !== undefined && mustServe) sim.recordFailure(at, `get of ${key}`, error.code)
-        if (response !== undefined) this.recordRead(at, key, beganMs, response, r)
-        end()
-      })
+      sim
+        .routerOf(at)
+        .get(node.bucket(sim.bucket.id)!, Buffer.from(key), { r, timeoutMs: leftMs }, (error, response) => {
+          if (error !== undefined && mustServe) sim.recordFailure(at, `get of ${key}`, error.code)
+          if (response !== undefined) this.recordRead(at, key, beganMs, response, r)
+          end()
+        })
     })
   }
 
@@ -375,6 +382,15 @@ export class MergingWorkload {
     for (const key of this.#keys) this.#read(key, at)
   }
 
+  /** Increments counters at a node. */
+  editAll(keys: readonly string[], at: SimNode, w: QuorumLevel): void {
+    for (const key of keys) {
+      const digit = this.#nextDigit(key)!
+      const operation = { op: 'increment', value: Buffer.from(String(4n ** BigInt(digit))) } as const
+      this.#write({ key, field: '', digit, removes: false, operation }, undefined, () => {}, at, w)
+    }
+  }
+
   /** Deletes those of the keys that are not plain counters, by default each at any node. */
   deleteAll(keys: readonly string[], at?: SimNode): void {
     for (const key of keys) if (isDeletable(key)) this.#write(deleteOf(key), undefined, () => {}, at)
@@ -388,7 +404,7 @@ export class MergingWorkload {
     const present: string[] = []
     for (const key of this.#keys) {
       const views = sim.replicasOf(key).map((node) => {
-        const bytes = sim.held(node, key)
+        const bytes = sim.observer.held(node, key)
         const set = decodeSet(bytes, 0, bytes.length, actors.indexOf)
         assert.ok(typeof set !== 'string')
         const [version] = mergedVersions(set, node.clock.epochMs())!

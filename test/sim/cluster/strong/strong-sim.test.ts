@@ -41,7 +41,14 @@ function textOf({ values }: ReadResponse): string {
   return Buffer.from(values[0]!.value).toString()
 }
 
-test('Strong buckets: a few seeds of the sweep are linearizable', (t) => void sweep(t, firstSeed + cases(40), cases(3)))
+test('Strong buckets: a few seeds of the sweep are linearizable', (t) => {
+  // An eviction takes too long for this tier.
+  for (let number = firstSeed + cases(40), left = cases(3); left > 0; number++) {
+    if (profileOf(strongPrefix + number, sweepOperations).healAfterMs !== undefined) continue
+    sweep(t, number, 1)
+    left--
+  }
+})
 
 test('Strong buckets: seeds of the sweep are linearizable (slow)', (t) => {
   const used = sweep(t, firstSeed, cases(40))

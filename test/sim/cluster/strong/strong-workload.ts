@@ -9,8 +9,10 @@
  *                an idempotency key
  *   redis        half of the tasks send Redis commands (redis-tasks.ts)
  */
+
 import { isDeepStrictEqual } from 'node:util'
 import { SunwiseError } from '../../../../src/base/errors.ts'
+import type { Router } from '../../../../src/buckets/router.ts'
 import { Limits } from '../../../../src/config.ts'
 import type { ClusterMember } from '../../../../src/member/member.ts'
 import type { TopologyBucket } from '../../../../src/model/bucket-shape.ts'
@@ -22,9 +24,10 @@ import type {
 } from '../../../../src/model/requests.ts'
 import { isWrite, type Result } from '../../../linearizability/model.ts'
 import { toBytes } from '../../../support/bytes.ts'
-import type { ClusterSim, ClusterSimOptions } from '../cluster-sim.ts'
+import type { ClusterSimOptions } from '../cluster-sim.ts'
 import type { SimNode } from '../sim-node.ts'
 import { type Feature, graceMs } from '../workload.ts'
+import type { WorkloadHost } from '../workload-host.ts'
 import { commandSequenceOf, redisTasks, responseOfOutput } from './redis-tasks.ts'
 import { type Response, StrongHistory, type StrongOperation, type StrongRequest } from './strong-history.ts'
 import { get, keysOf, sumOf, type Task, type TaskKind, taskKinds, tasks } from './strong-tasks.ts'
@@ -77,7 +80,7 @@ export function strongKeysOf(options: ClusterSimOptions): readonly string[] {
 
 export class StrongWorkload {
   readonly history = new StrongHistory({ stepsMax: 6_000_000 })
-  readonly #sim: ClusterSim
+  readonly #sim: WorkloadHost
   readonly #features: ReadonlySet<Feature>
   readonly #libraries: Library[] = []
   #values = 0
@@ -85,7 +88,7 @@ export class StrongWorkload {
   finished = 0
   acked = 0
 
-  constructor(sim: ClusterSim) {
+  constructor(sim: WorkloadHost) {
     this.#sim = sim
     this.#features = new Set(sim.options.features)
   }
@@ -152,12 +155,12 @@ export class StrongWorkload {
   }
 
   #continue(client: Client, bucket: TopologyBucket, task: Task, next: ReturnType<Task['next']>): void {
-    const { options, isHealed, events, random } = this.#sim
+    const { options, isHealed, random } = this.#sim
     if (this.#started >= options.operations || isHealed) return
     if (next.done) return this.#nextTask(client)
     this.#started++
     // Most pauses are short: the previous request may not have reached all replicas yet.
-    events.after(random.fraction() ** 4 * (options.thinkMsMax ?? thinkMsDefault), () =>
+    this.#sim.think(random.fraction() ** 4 * (options.thinkMsMax ?? thinkMsDefault), () =>
       this.#request(client, bucket, next.value, (request) => {
         this.finished++
         this.#continue(client, bucket, task, task.next(request))
@@ -242,29 +245,37 @@ export class StrongWorkload {
         openFrom: Math.min(name.identity.sequence!, ...client.library.open),
         isRepeat,
       }
-      send(node, pending, { ...name, identity, signal: sim.signalOf(signal), timeoutMs: leftMs }, (response) => {
-        sim.note('s', request.label, response instanceof SunwiseError ? response.code : response.kind, 0)
-        if (response instanceof SunwiseError) {
-          if (response.outcome === 'none') request.unsettled--
-          request.label += `:${response.code}`
-          // A client that has given up lets its later writes close the earlier ones.
-          // The repeat of a put reports it if the value expired before the first attempt arrived.
-          const hasOutlived = request.operations.some(({ ttlMs = Infinity }) => beganMs - request.startedAt > ttlMs / 2)
-          if (isWaiting && !(hasOutlived && response.message.startsWith('The value expired at once')))
-            fail(`${response.code} (${response.message})`)
-          return end(false)
-        }
-        if (events.nowMs - beganMs > latencyMsMax && !isHealed) fail(`took ${Math.round(events.nowMs - beganMs)} ms`)
-        this.#take(request, response)
-        const isLost = this.#mayRepeat(pending) && random.chance(1, 6)
-        end(!isLost)
-      })
+      send(
+        node,
+        sim.routerOf(at),
+        pending,
+        { ...name, identity, signal: sim.signalOf(signal), timeoutMs: leftMs },
+        (response) => {
+          sim.note('s', request.label, response instanceof SunwiseError ? response.code : response.kind, 0)
+          if (response instanceof SunwiseError) {
+            if (response.outcome === 'none') request.unsettled--
+            request.label += `:${response.code}`
+            // A client that has given up lets its later writes close the earlier ones.
+            // The repeat of a put reports it if the value expired before the first attempt arrived.
+            const hasOutlived = request.operations.some(
+              ({ ttlMs = Infinity }) => beganMs - request.startedAt > ttlMs / 2,
+            )
+            if (isWaiting && !(hasOutlived && response.message.startsWith('The value expired at once')))
+              fail(`${response.code} (${response.message})`)
+            return end(false)
+          }
+          if (events.nowMs - beganMs > latencyMsMax && !isHealed) fail(`took ${Math.round(events.nowMs - beganMs)} ms`)
+          this.#take(request, response)
+          const isLost = this.#mayRepeat(pending) && random.chance(1, 6)
+          end(!isLost)
+        },
+      )
     })
   }
 
   /** Clients often stay with a node. So a node that is cut off keeps getting requests. */
   #nodeFor({ client, attempts }: Pending): SimNode | undefined {
-    const stays = attempts === 0 && client.node?.isUp && client.node.node.topology && this.#sim.random.chance(1, 2)
+    const stays = attempts === 0 && client.node && this.#sim.serves(client.node) && this.#sim.random.chance(1, 2)
     if (!stays) client.node = this.#sim.anyServing()
     return client.node
   }
@@ -307,10 +318,11 @@ export class StrongWorkload {
       if (value !== undefined && !this.history.requests.some(writes))
         this.#sim.violations.push(`invented: no client wrote ${value} to ${key}`)
     }
-    this.#sim.anyServing()?.request(timeoutsMs[0]!, (node, timeoutMs) => {
+    const at = this.#sim.anyServing()
+    at?.request(timeoutsMs[0]!, (node, timeoutMs) => {
       const bucket = node.bucket(id)
       if (bucket !== undefined)
-        node.router.get(bucket, toBytes(key), { r: 'one', timeoutMs }, (_, found) => found && check(found))
+        this.#sim.routerOf(at).get(bucket, toBytes(key), { r: 'one', timeoutMs }, (_, found) => found && check(found))
     })
   }
 
@@ -325,11 +337,11 @@ const isRedis = ({ operations }: StrongRequest): boolean => operations[0]!.comma
 /** Passes a request to a node, and translates the response for the history. */
 function send(
   node: ClusterMember,
+  router: Router,
   { bucket: { id }, request }: Pending,
   options: TransactRequestOptions,
   done: (response: Response | SunwiseError) => void,
 ): void {
-  const { router } = node
   const bucket = node.bucket(id)
   if (bucket === undefined) return done(new SunwiseError('NOT_READY', 'The node has no topology', { outcome: 'none' }))
   if (isRedis(request)) {
