@@ -64,7 +64,7 @@ export function conditionsSuite(name: string, storeOf: () => Store): void {
     const key = 'guards/others'
     for (const value of [undefined, null].map(untyped)) {
       await refused(store.put(key, 1, { context: value }), /use resolve/)
-      await refused(store.batch([{ op: 'delete', key, context: value }]), /use merge/)
+      await refused(store.batch([{ op: 'delete', key, context: value }]), /use resolve/)
       for (const options of [{ min: value }, { max: value }, { idempotencyKey: value }]) {
         await refused(strong.increment(key, 1, options), /leave it out/)
         await refused(strong.batch([{ op: 'increment', key, ...options }]), /leave it out/)

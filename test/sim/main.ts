@@ -51,9 +51,9 @@ import { healingPrefix, runUnattended } from './cluster/healing/unattended-run.t
 import { lifecyclePrefix, runLifecycle } from './cluster/lifecycle/lifecycle-run.ts'
 import { profileOf } from './cluster/profile.ts'
 import { largeMembersMin, largePrefix, runLarge } from './cluster/scale/large-run.ts'
-import { kindOf, shrink, type Trial } from './cluster/shrink.ts'
 import { siteKinds } from './cluster/sim-sites.ts'
 import { featureKinds, otherFeatureKinds } from './cluster/workload.ts'
+import { kindOf, shrink, type Trial } from './shrink.ts'
 
 const knownFaults: readonly FaultKind[] = [
   ...faultKinds,

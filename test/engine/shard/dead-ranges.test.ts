@@ -7,7 +7,7 @@ import { toBytes } from '../../support/bytes.ts'
 
 test('DeadRanges: a range holds only for its bucket and its tables, and not for an earlier time', () => {
   let rows: unknown[] = []
-  const store = { tables: { rowsOf: () => rows } } as unknown as ShardStore
+  const store = { tables: { stackOf: () => rows } } as unknown as ShardStore
   const ranges = new DeadRanges(store)
   const keys = { bucketId: 1, low: toBytes('a'), high: toBytes('z'), isReverse: false } as const
   const search = { ...keys, nowMs: 100, withDead: false, isMerged: false, limit: 1, visitsMax: 1, bytesMax: 1 }

@@ -2,7 +2,7 @@
  * One key in one attempt of a transaction. However often the function reads and writes the key, the
  * commit has one operation for it.
  */
-import { type ErrorCode, messageOf, SunwiseError } from '../../../base/errors.ts'
+import { type ErrorCode, SunwiseError } from '../../../base/errors.ts'
 import { DefaultType } from '../../../model/versions/content-types.ts'
 import { incremented } from '../../../model/versions/counter.ts'
 import { dateNow } from '../../../os/real-time.ts'
@@ -13,6 +13,13 @@ import type { StoredValue, TransactionIncrementOptions, Value, ValueOptions } fr
 import type { OwnKey } from '../to-bytes.ts'
 import { type OperationOrCheck, StoreOperation } from '../transport.ts'
 import { emptyState, type Replacement, remove, replace, stateOf, type UpdateKeyState } from './update-write.ts'
+
+/** The titles of all errors would add several KB to the client's bundle. */
+const refusals: Partial<Record<ErrorCode, string>> = {
+  NOT_AN_INTEGER: 'its value is not an integer',
+  INTEGER_OVERFLOW: 'the total would not be a safe integer',
+  OUT_OF_BOUNDS: 'the total would pass its min or its max',
+}
 
 export class TransactionKey {
   /** Its `idOfKey`. */
@@ -117,7 +124,7 @@ export class TransactionKey {
 
   #refusal(code: ErrorCode): SunwiseError {
     const { key } = this
-    return new SunwiseError(code, `Cannot increment ${quotedKey(key)}. ${messageOf(code)}`, { extra: { key } })
+    return new SunwiseError(code, `Cannot increment ${quotedKey(key)}: ${refusals[code]}`, { extra: { key } })
   }
 
   #apply({ write, state }: { write: Replacement; state: UpdateKeyState }): void {

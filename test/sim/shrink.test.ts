@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ClusterSim } from './cluster-sim.ts'
-import { faultKinds } from './faults/fault-kinds.ts'
+import { ClusterSim } from './cluster/cluster-sim.ts'
+import { faultKinds } from './cluster/faults/fault-kinds.ts'
+import { featureKinds } from './cluster/workload.ts'
 import { kindOf, shrink, type Trial } from './shrink.ts'
-import { featureKinds } from './workload.ts'
 
 const large: Trial = { operations: 2000, nodes: 7, faults: faultKinds, features: featureKinds }
 

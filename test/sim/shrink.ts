@@ -3,8 +3,8 @@
  * guarantee still breaks. The search is greedy. It keeps each change that still fails, and starts
  * over until no change fails or time is up.
  */
-import type { FaultKind } from './faults/fault-kinds.ts'
-import type { Feature } from './workload.ts'
+import type { FaultKind } from './cluster/faults/fault-kinds.ts'
+import type { Feature } from './cluster/workload.ts'
 
 export type Trial = {
   readonly operations: number
