@@ -66,9 +66,9 @@ type Thrown = { readonly seed: string; readonly thrown: string }
 /** What each seed runs. `only` limits the sweep to one kind of seed. */
 type Plan = { readonly operations: number; readonly only: string | undefined }
 
-/** Ten numbers in a row are of the same kind, so that each kind has all its themes. */
+/** The kinds take turns, so that even a short sweep has all of them. */
 function seedOf(number: number, { only }: Plan): string {
-  const kind = only ?? kinds[Math.floor(number / 10) % kinds.length]
+  const kind = only ?? kinds[number % kinds.length]
   return (prefixes[kind!] ?? '') + number
 }
 
@@ -86,7 +86,10 @@ function work(plan: Plan): void {
   // Nodes refuse requests often, and stack traces are expensive. To get the stack of a failing
   // seed, run it alone.
   Error.stackTraceLimit = 0
-  parentPort!.on('message', ({ first, count }: Portion) => {
+  parentPort!.on('message', (portion: Portion | 'end') => {
+    // A thread that is terminated instead would not write its coverage (coverage.ts).
+    if (portion === 'end') return parentPort!.close()
+    const { first, count } = portion
     for (let number = first; number < first + count; number++) {
       const seed = seedOf(number, plan)
       try {
@@ -167,10 +170,7 @@ async function sweep(seeds: number, plan: Plan, first: number, threads: number, 
       let given = ''
       const give = (): void => {
         const isTimeUp = performance.now() - beganMs >= minutes * 60_000
-        if (isTimeUp || next >= first + seeds || failed.length >= violationsMax) {
-          void worker.terminate().then(() => resolve())
-          return
-        }
+        if (isTimeUp || next >= first + seeds || failed.length >= violationsMax) return worker.postMessage('end')
         const count = Math.min(seedsPerPortion, first + seeds - next)
         given = `${next} to ${next + count - 1}`
         worker.postMessage({ first: next, count } satisfies Portion)
@@ -179,6 +179,7 @@ async function sweep(seeds: number, plan: Plan, first: number, threads: number, 
       worker.on('message', (message: ClusterSimResult | Thrown | 'done') =>
         message === 'done' ? give() : take(message),
       )
+      worker.on('exit', () => resolve())
       worker.on('error', (error) => reject(new Error(`A thread ended in the seeds ${given}`, { cause: error })))
       give()
     })
