@@ -99,6 +99,8 @@ export const BucketLimits = {
   storedResponseBytesMax: 4 * KiB,
   /** Size of the values that a transaction reads. A transaction that reads more fails with 413 RESPONSE_LIMIT. */
   transactionResponseBytesMax: 8 * MiB,
+  /** A transaction may read this much without waiting for memory, because the number of requests limits it. */
+  uncountedReadBytesMax: 64 * KiB,
   /** Bytes that one transaction may write, unless its bucket allows larger values (`transactionBytesMax`). */
   transactionBytesDefault: 4 * MiB,
   /**

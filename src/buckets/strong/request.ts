@@ -12,7 +12,7 @@ import type { FoundPage } from '../../cluster/found.ts'
 import { levelCodeOf } from '../../cluster/quorum.ts'
 import { type Confirmation, ReceiptUse } from '../../cluster/receipts.ts'
 import { waitedTooLong } from '../../cluster/request-errors.ts'
-import { ClusterLimits, Limits } from '../../config.ts'
+import { BucketLimits, ClusterLimits, Limits } from '../../config.ts'
 import { FrameKind } from '../../engine/frames/frame.ts'
 import { RequestFlag } from '../../engine/frames/request-frame.ts'
 import { ResponseFrame } from '../../engine/frames/response-frame.ts'
@@ -58,9 +58,6 @@ import { WholeTransactionScan } from './whole-transaction-scan.ts'
 
 /** Builds a response. The values of `results` are valid only during the call. */
 type Build<Response> = (results: readonly StrongOperationResult[], confirmation: Confirmation) => Response
-
-/** A transaction may read this much without waiting for memory, because the number of requests limits it. */
-const uncountedReadBytesMax = 64 * 1024
 
 const none: readonly number[] = []
 const onlyFirst: readonly number[] = [0]
@@ -277,7 +274,7 @@ export class StrongRequests implements BucketRequests {
       })
     }
     const expire = (): void => done(waitedTooLong('memory'), undefined)
-    this.#transact(bucket, requested, options, uncountedReadBytesMax, (error, response) => {
+    this.#transact(bucket, requested, options, BucketLimits.uncountedReadBytesMax, (error, response) => {
       if (error?.code !== 'RESPONSE_LIMIT') done(error, response)
       else readMemory.wait(`${bucket.id} ${user}`, readBytesMax, deadlineMs, repeat, expire)
     })

@@ -10,6 +10,7 @@ import { type FaultKind, faultKinds, losingKinds, unnoticedKinds } from './fault
 import { mergingKeys, nxKeys, timedKeys } from './merging/merging-workload.ts'
 import { sitesPrefix, sitesProfileOf } from './sites-profile.ts'
 import { strongPrefix, strongProfileOf } from './strong/strong-profile.ts'
+import { withTools } from './tools-profile.ts'
 import { type Feature, featureKinds } from './workload.ts'
 
 /** One in this many seeds changes the members. Every partition then moves, which takes as long as ten other seeds. */
@@ -336,7 +337,8 @@ export function profileOf(seed: string, operations: number): ClusterSimOptions {
   const mustServe = faults.every((kind) => kind === 'offset' || kind === 'oneNode' || kind === 'lastNode')
   // These themes need their exact cluster, or take long enough.
   const isExact = [hotKey.keys, timedKeys].some((keys) => keys === profile.keys) || features.includes('lateRemovals')
-  return mustServe || isExact || faults.includes('slowDisk') ? profile : withEviction(profile)
+  if (isExact || faults.includes('slowDisk')) return profile
+  return withTools(mustServe ? profile : withEviction(profile))
 }
 
 /** Draws the run of a seed, without an eviction. */

@@ -65,7 +65,11 @@ export const otherFeatureKinds = [
   'streaks',
   'lateRemovals',
   'nx',
+  'renames',
   'redis',
+  'scans',
+  'allowances',
+  'slotLocks',
   ...taskKinds,
 ] as const
 export type Feature = (typeof featureKinds)[number] | (typeof otherFeatureKinds)[number]

@@ -47,6 +47,14 @@ test('MergingHistory: an increment counts once, and never after its refusal or i
   assert.equal(problemOf([increment, ackedDelete(200)], '1'), 'increment is back after delete')
 })
 
+test('MergingHistory: a rename removes exactly the increments that it has read', () => {
+  const later = { ...increment, label: 'later', digit: 1 }
+  const rename = { ...ackedDelete(200), label: 'rename', observed: new Map([['', '1']]) }
+  assert.equal(problemOf([increment, later, rename], '4'), undefined)
+  assert.equal(problemOf([increment, later, rename]), 'later is lost')
+  assert.equal(problemOf([increment, later, rename], '5'), 'increment is back after rename')
+})
+
 test('MergingHistory: a hedged or failed removal takes a later write only within the clock offset', () => {
   for (const write of [increment, put]) {
     for (const deleteAt of [ackedDelete, failedDelete]) {

@@ -5,6 +5,7 @@
  *   once        no increment counts twice, and none that has not begun or was refused
  *   kept        an acknowledged increment or put stays, unless a removal may have seen it
  *   removed     what a removal must have seen does not come back
+ *   renamed     a RENAME removes exactly the increments that it has read
  *   replaced    an expiry does not come back after a write that has seen any of its attempts
  *   decided     SET NX wins only on an absent key, and loses only to a value that later reads find
  *
@@ -12,6 +13,8 @@
  * copy of a hedged or failed removal can arrive at any later time, so the clocks limit it instead:
  * it spares the writes that began after its attempt had ended (docs/guides/merging-buckets.md).
  */
+import type { ResponseValue } from '../../../../src/model/requests.ts'
+import { hashContentType } from '../../../../src/model/versions/collection-format.ts'
 import { type Clocks, HistoryViolation, roundingMs } from '../checkers/history.ts'
 
 /** By node: the latest time there of which a node may know. */
@@ -49,6 +52,8 @@ export type MergingWrite = {
   readonly value?: string
   /** It removes what it has seen of the field or the key. A put does, too. */
   readonly removes: boolean
+  /** Set for a RENAME: the totals that it has read, by field. */
+  readonly observed?: ReadonlyMap<string, string>
   /** SET NX. Without a `value`, it puts the 0 at which a counter starts. */
   readonly ifAbsent?: boolean
   /** Set if it may give the key an expiry. */
@@ -160,8 +165,10 @@ function removalOf(
   isStrict: boolean,
 ): MergingWrite | undefined {
   // A repeat removes nothing if it finds an earlier attempt, so each attempt must have seen the write.
-  const isSeenBy = ({ beganMs, attempts }: MergingWrite): boolean =>
-    attempts.every(({ site }) => follows({ beganMs, site }, write, isStrict))
+  const isSeenBy = ({ beganMs, attempts, observed }: MergingWrite): boolean =>
+    observed === undefined
+      ? attempts.every(({ site }) => follows({ beganMs, site }, write, isStrict))
+      : isCountedIn(observed, write)
   return writes.find((each) => each.removes && follows(read, each, isStrict) && isSeenBy(each))
 }
 
@@ -235,7 +242,13 @@ function problemOf(
   return undefined
 }
 
-function mayHaveSeen(removal: MergingWrite, { attempts }: MergingWrite, { apartMs }: Clocks): boolean {
+function isCountedIn(totals: ReadonlyMap<string, string>, { field, digit }: MergingWrite): boolean {
+  return digit !== undefined && (BigInt(totals.get(field!) ?? 0) >> BigInt(2 * digit)) % 4n !== 0n
+}
+
+function mayHaveSeen(removal: MergingWrite, write: MergingWrite, { apartMs }: Clocks): boolean {
+  const { attempts } = write
+  if (removal.observed !== undefined && write.digit !== undefined) return isCountedIn(removal.observed, write)
   const knowledge = removal.ack?.knowledge
   if (knowledge !== undefined) return attempts.some(({ node, atMs }) => (knowledge.get(node) ?? -1) >= atMs)
   return removal.attempts.some(({ endedMs }) => attempts[0]!.atMs <= endedMs + apartMs + roundingMs)
@@ -248,4 +261,18 @@ function mayHaveExpired({ beganMs, ttlMs }: MergingWrite, { endedMs }: MergingRe
   return (
     beganMs + ttlMs <= endedMs + apartMs + roundingMs || leaps.some(({ atMs }) => beganMs <= atMs && atMs <= endedMs)
   )
+}
+
+/** Returns the fields of a map, or else one field with the name ''. */
+export function fieldsOf(stored: Pick<ResponseValue, 'value' | 'contentType'> | undefined): Map<string, string> {
+  if (stored === undefined) return new Map()
+  const text = Buffer.from(stored.value).toString()
+  return new Map(
+    stored.contentType === hashContentType ? Object.entries(JSON.parse(text, withAllDigits)) : [['', text]],
+  )
+}
+
+/** A total can be too large for a number. */
+function withAllDigits(_name: string, value: unknown, context?: { source: string }): unknown {
+  return typeof value === 'number' ? context!.source : value
 }

@@ -1,7 +1,7 @@
 /**
  * The clients of a merging bucket. merging-history.ts checks what they see. With the feature
  * `lateRemovals`, a removal reaches its first replica only after it was hedged or has timed out.
- * With `nx`, clients also send SET NX.
+ * With `nx`, clients also send SET NX, and with `renames`, RENAME (renames.ts).
  */
 
 import assert from 'node:assert/strict'
@@ -18,12 +18,12 @@ import type {
   WriteOperation,
 } from '../../../../src/model/requests.ts'
 import { ActorRegistry } from '../../../../src/model/versions/actor-registry.ts'
-import { hashContentType } from '../../../../src/model/versions/collection-format.ts'
 import { fieldIncrement, fieldPut, noEdit } from '../../../../src/model/versions/merging/edit.ts'
 import { type WriteNumber, WriteNumbers } from '../../../../src/model/write-numbers.ts'
 import type { SimNode } from '../sim-node.ts'
 import type { WorkloadHost } from '../workload-host.ts'
-import { type MergingAttempt, MergingHistory, type MergingWrite } from './merging-history.ts'
+import { fieldsOf, type MergingAttempt, MergingHistory, type MergingWrite } from './merging-history.ts'
+import { Renames } from './renames.ts'
 
 /**
  * A `counter` is only incremented, a `reset` is also deleted, and a `window` expires. A `map` has
@@ -83,6 +83,7 @@ export class MergingWorkload {
       deliver(from, to, bytes)
     }
     const newWriteId = (): number => 1 + random.u32()
+    const renames = options.features?.includes('renames') ? new Renames(this.#sim, this.history) : undefined
     let library: WriteNumbers | undefined
     for (let index = 0; index < clients; index++) {
       if (index % clientsPerLibrary === 0)
@@ -95,6 +96,7 @@ export class MergingWorkload {
           this.#sim.think(random.fraction() ** 2 * (options.thinkMsMax ?? 200), next)
         }
         const key = random.pick(this.#sim.keys)
+        renames?.accompany(key)
         const planned = random.chance(1, isTimed(key) ? 2 : 4) ? undefined : this.#plan(key)
         if (planned === undefined) this.#read(key, this.#sim.anyServing(), done)
         else this.#write(planned, own, done)
@@ -442,16 +444,3 @@ const isTimed = (key: string): boolean => timedKeys.includes(key)
 const isDeletable = (key: string): boolean => !/counter|limit|timed/.test(key)
 const deleteOf = (key: string): Planned => ({ key, field: undefined, removes: true, operation: { op: 'delete' } })
 const identityOf = ({ writeId, sequence, openFrom }: WriteNumber) => ({ id: writeId, sequence, openFrom })
-
-function fieldsOf(stored: Pick<ResponseValue, 'value' | 'contentType'> | undefined): Map<string, string> {
-  if (stored === undefined) return new Map()
-  const text = Buffer.from(stored.value).toString()
-  return new Map(
-    stored.contentType === hashContentType ? Object.entries(JSON.parse(text, withAllDigits)) : [['', text]],
-  )
-}
-
-/** A total can be too large for a number. */
-function withAllDigits(_name: string, value: unknown, context?: { source: string }): unknown {
-  return typeof value === 'number' ? context!.source : value
-}

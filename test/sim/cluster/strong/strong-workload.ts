@@ -8,10 +8,14 @@
  *   retries      some responses are lost, and clients repeat writes at other nodes, with a number or
  *                an idempotency key
  *   redis        half of the tasks send Redis commands (redis-tasks.ts)
+ *   scans        backups read the accounts beside the transfers (account-scans.ts)
+ *   allowances   transactions that only read must wait for memory, and then run again
+ *   slotLocks    some reads lock their slot until the client's next request, as a script does
  */
 
 import { isDeepStrictEqual } from 'node:util'
 import { SunwiseError } from '../../../../src/base/errors.ts'
+import { SeededRandom } from '../../../../src/base/seeded-random.ts'
 import type { Router } from '../../../../src/buckets/router.ts'
 import { Limits } from '../../../../src/config.ts'
 import type { ClusterMember } from '../../../../src/member/member.ts'
@@ -28,6 +32,7 @@ import type { ClusterSimOptions } from '../cluster-sim.ts'
 import type { SimNode } from '../sim-node.ts'
 import { type Feature, graceMs } from '../workload.ts'
 import type { WorkloadHost } from '../workload-host.ts'
+import { AccountScans } from './account-scans.ts'
 import { commandSequenceOf, redisTasks, responseOfOutput } from './redis-tasks.ts'
 import { type Response, StrongHistory, type StrongOperation, type StrongRequest } from './strong-history.ts'
 import { get, keysOf, sumOf, type Task, type TaskKind, taskKinds, tasks } from './strong-tasks.ts'
@@ -35,7 +40,12 @@ import { get, keysOf, sumOf, type Task, type TaskKind, taskKinds, tasks } from '
 /** One instance of the client library, which numbers the writes of several clients. */
 type Library = { readonly id: number; lastSequence: number; readonly open: Set<number> }
 
-type Client = { readonly name: string; readonly library: Library; node: SimNode | undefined }
+type Client = {
+  readonly name: string
+  readonly library: Library
+  node: SimNode | undefined
+  lockId?: number | undefined
+}
 
 /** A request that its client still works on. */
 type Pending = {
@@ -43,6 +53,7 @@ type Pending = {
   readonly bucket: TopologyBucket
   readonly request: StrongRequest
   readonly name: Pick<TransactRequestOptions, 'identity' | 'idempotencyKey'>
+  readonly extras: Pick<TransactRequestOptions, 'slotLock' | 'readBytesMax'>
   /** `ClusterSim.leaps.length` when it began. */
   readonly leaps: number
   attempts: number
@@ -61,6 +72,9 @@ const attemptsMax = 4
 const ttlsMs = [50, 300, 1500, 6000]
 const leasesMs = [100, 400, 1500]
 const clientsPerLibrary = 3
+/** With `allowances`, a transaction may read about one value without waiting for memory. */
+const uncountedReadBytesMax = 3
+const readBytesMax = 4096
 const decoder = new TextDecoder()
 
 function kindsOf({ features = [] }: ClusterSimOptions): readonly TaskKind[] {
@@ -83,6 +97,9 @@ export class StrongWorkload {
   readonly #sim: WorkloadHost
   readonly #features: ReadonlySet<Feature>
   readonly #libraries: Library[] = []
+  readonly #lockRandom: SeededRandom
+  readonly scans: AccountScans | undefined
+  readonly limits: { readonly uncountedReadBytesMax?: number }
   #values = 0
   #started = 0
   finished = 0
@@ -91,6 +108,9 @@ export class StrongWorkload {
   constructor(sim: WorkloadHost) {
     this.#sim = sim
     this.#features = new Set(sim.options.features)
+    this.#lockRandom = new SeededRandom(`slot locks ${sim.options.seed}`)
+    this.scans = this.#features.has('scans') ? new AccountScans(sim) : undefined
+    this.limits = this.#features.has('allowances') ? { uncountedReadBytesMax } : {}
   }
 
   begin(clients: number): void {
@@ -142,16 +162,19 @@ export class StrongWorkload {
     const { random, options } = this.#sim
     const kind = random.pick(kindsOf(options))
     const redisTask = this.#features.has('redis') && random.chance(1, 2) ? redisTasks[kind] : undefined
+    const keys = keysOf(kind, random.below(options.tags ?? 1))
     const task = (redisTask ?? tasks[kind])({
       random,
-      keys: keysOf(kind, random.below(options.tags ?? 1)),
+      keys,
       newValue: () => `v${++this.#values}`,
       drawTtl: () => (this.#features.has('ttl') && random.chance(1, 3) ? random.pick(ttlsMs) : undefined),
       deletePercent: options.deletePercent ?? 25,
       leases: this.history.leases,
       leasesMs,
     })
-    this.#continue(client, random.pick(this.#buckets), task, task.next())
+    const bucket = random.pick(this.#buckets)
+    if (kind === 'transfers') this.scans?.accompany(bucket.id, keys)
+    this.#continue(client, bucket, task, task.next())
   }
 
   #continue(client: Client, bucket: TopologyBucket, task: Task, next: ReturnType<Task['next']>): void {
@@ -200,8 +223,21 @@ export class StrongWorkload {
       library.open.delete(sequence)
       done(request)
     }
-    this.#attempt({ client, bucket, request, name, leaps: leaps.length, attempts: 0, isPatient, done: end }, at)
+    const extras = isRedis(request) ? {} : this.#drawExtras(client, !operations.some(isWrite), number)
+    this.#attempt({ client, bucket, request, name, extras, leaps: leaps.length, attempts: 0, isPatient, done: end }, at)
     if (this.#features.has('levels') && random.chance(1, 8)) this.#readOne(bucket, operations[0]!.key)
+  }
+
+  /** A lock stays until it expires if the client's next request fails, or has another slot. */
+  #drawExtras(client: Client, isRead: boolean, number: number): Pending['extras'] {
+    const held = client.lockId
+    const mayLock = this.#features.has('slotLocks') && isRead && held === undefined && !this.#sim.isHealed
+    client.lockId = mayLock && this.#lockRandom.chance(1, 8) ? number : undefined
+    const id = held ?? client.lockId
+    return {
+      slotLock: id === undefined ? undefined : { id, ends: id === held },
+      readBytesMax: isRead && this.#features.has('allowances') ? readBytesMax : undefined,
+    }
   }
 
   /** Sends a request once, and goes on when the client has its response or has given up. */
@@ -249,7 +285,7 @@ export class StrongWorkload {
         node,
         sim.routerOf(at),
         pending,
-        { ...name, identity, signal: sim.signalOf(signal), timeoutMs: leftMs },
+        { ...name, ...pending.extras, identity, signal: sim.signalOf(signal), timeoutMs: leftMs },
         (response) => {
           sim.note('s', request.label, response instanceof SunwiseError ? response.code : response.kind, 0)
           if (response instanceof SunwiseError) {
@@ -358,7 +394,7 @@ function send(
   }
   const operations = request.operations.map(operationOf)
   const first = operations[0]!
-  if (operations.length > 1 || first.op === 'check') {
+  if (operations.length > 1 || first.op === 'check' || options.slotLock !== undefined) {
     router.transact(bucket, operations, options, (error, response) => end(error, () => response!.results))
   } else if (first.op === 'get') {
     router.get(bucket, first.key, options, (error, response) => end(error, () => [{ op: 'get', response: response! }]))
