@@ -40,7 +40,16 @@ import { commands as redisCommands } from '../../src/server/redis/command-table.
 import { unsupportedCommands } from '../../src/server/redis/commands/unsupported.ts'
 import { program } from '../../test/support/test-process.ts'
 import { evidenceTable, readEvidence } from './evidence.ts'
-import { healingTable, readHealing, readRepair, readScale, repairTable, scaleTables } from './scale.ts'
+import {
+  coverageTable,
+  healingTable,
+  readCoverage,
+  readHealing,
+  readRepair,
+  readScale,
+  repairTable,
+  scaleTables,
+} from './scale.ts'
 import { billionTable, deploymentTable, largeTable, memoryText, readLarge } from './storage-sizing.ts'
 
 const root = join(import.meta.dirname, '..', '..')
@@ -804,6 +813,7 @@ export async function generatedSections(): Promise<Readonly<Record<string, strin
     evidence: evidenceTable(readEvidence(root)),
     scale: scaleTables(readScale(root)),
     repair: repairTable(readRepair(root)),
+    'sim-coverage': coverageTable(readCoverage(root)),
     'healing-cost': healingTable(readHealing(root)),
   }
 }

@@ -5,6 +5,7 @@ import type { MembershipFigures } from '../../test/cluster/membership/membership
 import type { PlacementFigures, SchemeFigures } from '../../test/cluster/topology/placement-report.ts'
 import type { RepairCost } from '../../test/sim/cluster/repair/repair-cost.ts'
 import type { HealingCost } from '../../test/sim/cluster/scale/healing-cost.ts'
+import type { CoverageEvidence, Share } from '../../test/sim/coverage.ts'
 
 /** The file docs/evidence/scale.json. A placement ratio is absent if no data has to move. */
 export type ScaleEvidence = {
@@ -79,6 +80,29 @@ export function healingTable(evidence: HealingEvidence): string {
         [idle.heapBytes, (healing.heapBytes * nodes) / (nodes - 1)]
           .map((bytes) => mebibytes(bytes).toFixed(1))
           .join(' / '),
+      ]),
+    ),
+  ].join('\n')
+}
+
+export function readCoverage(root: string): CoverageEvidence {
+  return JSON.parse(readFileSync(join(root, 'docs', 'evidence', 'sim-coverage.json'), 'utf8')) as CoverageEvidence
+}
+
+/** Returns a table of the code that a sweep has reached, by folder. */
+export function coverageTable(evidence: CoverageEvidence): string {
+  const { seeds, firstSeed, operationsPerSeed, only, failures, folders } = evidence
+  const flags = `--first ${firstSeed} --seeds ${seeds} --ops ${operationsPerSeed}${only ? ` --only ${only}` : ''}`
+  const cell = ({ covered, total }: Share): string =>
+    `${Math.floor((100 * covered) / total)} % of ${total.toLocaleString('en')}`
+  return [
+    `${originOf(evidence)}, with \`node test/sim/coverage.ts ${flags}\`. Failed seeds: ${failures}.`,
+    '',
+    ...tableLines(
+      ['Folder', 'Branches', 'Functions', 'Lines'],
+      Object.entries(folders).map(([folder, { branches, functions, lines }]) => [
+        `\`src/${folder}\``,
+        ...[branches, functions, lines].map(cell),
       ]),
     ),
   ].join('\n')
