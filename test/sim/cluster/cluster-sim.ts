@@ -94,6 +94,7 @@ export class ClusterSim {
   /** After that, the cluster has recovered from the faults. */
   isSettled = false
   #changesRequested = 0
+  #latest: Topology | undefined
   readonly leaps: { readonly atMs: number; readonly byMs: number }[] = []
   readonly #victim: number
   readonly violations: string[] = []
@@ -238,7 +239,7 @@ export class ClusterSim {
   }
 
   #watchEvictions(): void {
-    this.#evictions.note(this.topology)
+    this.#evictions.note(this.latestTopology)
     this.events.after(evictionsWatchMs, () => this.#watchEvictions())
   }
 
@@ -305,6 +306,13 @@ export class ClusterSim {
   get topology(): Topology {
     const known = this.nodes.flatMap((node) => (node.isUp ? (node.node.topology ?? []) : []))
     return known.sort((a, b) => b.epoch - a.epoch)[0] ?? this.founds
+  }
+
+  /** Like `topology`, but it does not go back while the nodes that know the latest one are down. */
+  get latestTopology(): Topology {
+    const { topology } = this
+    if (topology.epoch >= (this.#latest?.epoch ?? 0)) this.#latest = topology
+    return this.#latest!
   }
 
   /** Returns the replicas of a key, preferred first. */

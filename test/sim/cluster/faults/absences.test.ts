@@ -19,3 +19,18 @@ test('Absences: a node is evicted, is forgotten, and joins again with an empty d
   assert.deepEqual([violations, evictions, faults['returnTooLate'], sim.memberNames.length], [[], 1, 1, 4])
   sim.dispose()
 })
+
+test('Absences: the operator remembers a change of members while all nodes are down (slow)', () => {
+  const options = { seed: 'down', nodes: 4, operations: 0, faults: [], hasFewPartitions: true }
+  const sim = new ClusterSim(options)
+  const { violations } = sim.runScript(() => {
+    sim.start()
+    sim.passUntilNoticed()
+    sim.leave('n3')
+    assert.ok(sim.passUntil(() => sim.latestTopology.members.length === 3, 60_000))
+    for (const node of sim.nodes) node.kill()
+    assert.deepEqual([sim.topology.members.length, sim.latestTopology.members.length], [4, 3])
+  })
+  assert.deepEqual(violations, [])
+  sim.dispose()
+})

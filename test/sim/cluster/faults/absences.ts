@@ -92,11 +92,11 @@ export class Absences implements Disposable {
   }
 
   get #standing(): Standing {
-    return standingOf(this.#sim.topology, this.#sim.victim.nodeId)
+    return standingOf(this.#sim.latestTopology, this.#sim.victim.nodeId)
   }
 
   get #isOut(): boolean {
-    return this.#standing !== 'member' || evictedIn(this.#sim.topology).includes(this.#sim.victim.nodeId)
+    return this.#standing !== 'member' || evictedIn(this.#sim.latestTopology).includes(this.#sim.victim.nodeId)
   }
 
   #beginStage(operations = this.#sim.options.operations / this.#rounds / stages): void {
@@ -142,7 +142,7 @@ export class Absences implements Disposable {
     this.#beginStage()
     yield* this.#pass(random.fraction() * (awaitsRebuild ? 3000 : 1500))
     // Only the victim may lose its writes.
-    const isAlone = (): boolean => evictedIn(sim.topology).length === 1 && this.#standing === 'evicted'
+    const isAlone = (): boolean => evictedIn(sim.latestTopology).length === 1 && this.#standing === 'evicted'
     if (!isLong || !isAlone()) return
     this.#shortMemory = lowerLimits({ rejoinMsMax: 0 })
     yield* this.#until(() => !isAlone())
