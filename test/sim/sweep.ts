@@ -3,9 +3,11 @@
  *
  *   node test/sim/sweep.ts [--seeds 10000] [--ops 2000] [--first 0] [--threads 2] [--minutes N]
  *                          [--only strong|available|sites|merging|nx|upgrade|watch|crowd|cold|life|heal]
+ *                          [--evicting]
  *
  * Without `--only`, it runs all kinds of seeds except `large`. docs/contributing/simulator.md lists
- * them. The kinds `life` and `heal` ignore `--ops`.
+ * them. The kinds `life` and `heal` ignore `--ops`. `--evicting` runs only those of the seeds that
+ * keep a node away until it is evicted, which are about a third.
  *
  * With `--minutes`, no seed starts after that time, and the summary says how many were run. Prints
  * each seed with a violation and the command to run it alone. The last line is JSON, which is also
@@ -64,12 +66,17 @@ type Portion = { readonly first: number; readonly count: number }
 type Thrown = { readonly seed: string; readonly thrown: string }
 
 /** What each seed runs. `only` limits the sweep to one kind of seed. */
-type Plan = { readonly operations: number; readonly only: string | undefined }
+type Plan = { readonly operations: number; readonly only: string | undefined; readonly isEvicting: boolean }
 
 /** The kinds take turns, so that even a short sweep has all of them. */
 function seedOf(number: number, { only }: Plan): string {
   const kind = only ?? kinds[number % kinds.length]
   return (prefixes[kind!] ?? '') + number
+}
+
+function keepsNodeAway(seed: string, { operations }: Plan): boolean {
+  if (seed.startsWith(lifecyclePrefix) || seed.startsWith(healingPrefix)) return false
+  return profileOf(seed, operations).healAfterMs !== undefined
 }
 
 function runSeed(seed: string, { operations }: Plan): ClusterSimResult {
@@ -92,6 +99,7 @@ function work(plan: Plan): void {
     const { first, count } = portion
     for (let number = first; number < first + count; number++) {
       const seed = seedOf(number, plan)
+      if (plan.isEvicting && !keepsNodeAway(seed, plan)) continue
       try {
         parentPort!.postMessage(runSeed(seed, plan))
       } catch (error) {
@@ -225,7 +233,9 @@ function numberOf(text: string | undefined, fallback: number, least: number): nu
 if (isMainThread) {
   const names = ['seeds', 'ops', 'first', 'threads', 'minutes', 'only'] as const
   const options = Object.fromEntries(names.map((name) => [name, { type: 'string' } as const]))
-  const values: Partial<Record<string, string | boolean>> = parseArgs({ options }).values
+  const values: Partial<Record<string, string | boolean>> = parseArgs({
+    options: { ...options, evicting: { type: 'boolean' } },
+  }).values
   const text = (name: (typeof names)[number]): string | undefined => values[name]?.toString()
   const only = text('only')
   if (only !== undefined && !Object.hasOwn(prefixes, only)) {
@@ -234,7 +244,7 @@ if (isMainThread) {
   }
   process.exitCode = await sweep(
     numberOf(text('seeds'), 10_000, 1),
-    { operations: numberOf(text('ops'), 2000, 1), only },
+    { operations: numberOf(text('ops'), 2000, 1), only, isEvicting: values['evicting'] === true },
     numberOf(text('first'), 0, 0),
     numberOf(text('threads'), availableParallelism(), 1),
     text('minutes') === undefined ? Number.POSITIVE_INFINITY : numberOf(text('minutes'), 1, 1),
