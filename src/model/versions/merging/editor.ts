@@ -220,10 +220,21 @@ export class StateEditor {
     return undefined
   }
 
-  #canRemove({ clears, fields }: Edit, type: MergingType, stampUs: number): boolean {
+  /**
+   * Say a map has expired here, and a client sends `{"remove":["user"]}`. The key has no type now,
+   * so the edit is applied as to a set. But it must remove the map's field too, which another site
+   * may revive. Returns the keys of such fields.
+   */
+  #expiredFieldsOf({ type, fields }: Edit): string[] {
+    return type === undefined && !this.hasValue ? Array.from(fields.keys(), (name) => fieldKeyOf('hash', name)) : []
+  }
+
+  #canRemove(edit: Edit, type: MergingType, stampUs: number): boolean {
+    const { clears, fields } = edit
     const unread = this.#unread
     if (unread === undefined) return true
     if (clears) return this.#state.fields.keys().every((key) => unread.canRemove(key, stampUs))
+    if (!this.#expiredFieldsOf(edit).every((key) => unread.canRemove(key, stampUs))) return false
     return fields
       .entries()
       .every(([name, { removes }]) => !removes || unread.canRemove(fieldKeyOf(type, name), stampUs))
@@ -273,6 +284,8 @@ export class StateEditor {
     const { clears, fields, contentType } = edit
     let hasRemovedIncrements = false
     if (clears) this.#removeOtherFields(type, fields)
+    const expired = this.#expiredFieldsOf(edit)
+    for (const key of expired) this.#removeField(key, this.#stampUs)
     for (const [name, field] of fields) {
       const key = fieldKeyOf(type, name)
       this.#bytes -= sizeOfField(key, this.#view.valueOf(key))
@@ -286,7 +299,7 @@ export class StateEditor {
       this.#addToField(key, field, contentType, dot, amounts)
       this.#bytes += sizeOfField(key, this.#view.valueOf(key))
     }
-    if (clears || hasRemovedIncrements) this.#measure()
+    if (clears || hasRemovedIncrements || expired.length > 0) this.#measure()
     else this.#type = this.#bytes === 0 ? undefined : type
   }
 

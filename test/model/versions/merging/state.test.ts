@@ -283,6 +283,15 @@ test('Merging: what was removed, or had expired in both sites, stays gone when a
   assert.equal(shown(east, edited(west, 2, put('new'))), 'string =new')
 })
 
+test('Merging: a field that was removed from an expired map stays gone when the map is revived', () => {
+  const map = edited(edited(edited([], 1, setting('user', 'ada')), 1, setting('cart', '3')), 1, touching(100))
+  const east = edited(map, 1, persisting)
+  lastMs += 200
+  // `{"remove":["user"]}` does not say whether the key is a map or a set.
+  const west = edited(map, 2, removing('user'))
+  assert.equal(shown(east, edited(west, 2, setting('guest', '1'))), 'hash cart=3,guest=1')
+})
+
 test('Merging: two sites that revive values for each other leave expired what has expired in both', () => {
   const old = expiringSoon(adding('old'))
   const createdLater = (actor: number, member: string): Key => {
