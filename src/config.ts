@@ -213,6 +213,11 @@ export const RepairLimits = {
    */
   hintBytesMax: 64 * MiB,
   /**
+   * A hint that could not be delivered for this long is dropped if another replica has the data.
+   * The partition is then compared first.
+   */
+  hintAgeMsMax: 3 * 3_600_000,
+  /**
    * Default combined rate limit for hints, replica comparison and moves, and what they read. It is
    * a quarter of a gigabit link, which leaves the rest to requests. 100 GiB move in less than an
    * hour.

@@ -56,12 +56,6 @@ import type { ListedHint, LocalHints } from './local-hints.ts'
 import type { RepairBudget } from './repair-budget.ts'
 import type { RepairTracker } from './repair-tracker.ts'
 
-/**
- * A hint that could not be delivered for this long is dropped if another replica has the data.
- * The partition is then compared first.
- */
-const hintAgeMsMax = 3 * 3_600_000
-
 export type HintStoreOptions = {
   /** Id of this node. */
   readonly self: string
@@ -82,7 +76,7 @@ export type HintStoreOptions = {
   readonly durability: Durability
   /** Maximum size of all hints. Default: `RepairLimits.hintBytesMax`. */
   readonly bytesMax?: number | undefined
-  /** Maximum age of a hint. Default: `hintAgeMsMax`. */
+  /** Maximum age of a hint. Default: `RepairLimits.hintAgeMsMax`. */
   readonly ageMsMax?: number
 }
 
@@ -134,7 +128,7 @@ export class HintStore implements HintSink {
   constructor(options: HintStoreOptions) {
     this.#options = options
     this.#hints = new HintQueues(options.bytesMax ?? RepairLimits.hintBytesMax)
-    this.#ageMsMax = options.ageMsMax ?? hintAgeMsMax
+    this.#ageMsMax = options.ageMsMax ?? RepairLimits.hintAgeMsMax
     this.#loader = new HintLoader({ localHints: options.localHints, take: (listed) => this.#addLoaded(listed) })
   }
 

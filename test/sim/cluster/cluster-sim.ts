@@ -205,6 +205,7 @@ export class ClusterSim {
   /** Runs a script with the checks of the nodes enabled. An error of the script is a violation. */
   runScript(script: () => void): ClusterSimResult {
     const beganMs = performance.now()
+    using _hintLimits = lowerLimits({ ...this.options.hintLimits })
     using _ = lowerLimits({ ...this.options.mergingLimits, ...this.faults.slowDisks?.limits, ...this.strong?.limits })
     using _partitions = this.#usePartitions()
     using _absences = this.faults.absences

@@ -8,6 +8,8 @@ import type { ClusterSimOptions } from './cluster-sim.ts'
 import { withEviction } from './evicting-profile.ts'
 import { type FaultKind, faultKinds, losingKinds, unnoticedKinds } from './faults/fault-kinds.ts'
 import { mergingKeys, nxKeys, timedKeys } from './merging/merging-workload.ts'
+import { withRareValues } from './merging/rare-values-profile.ts'
+import { withOldHints } from './repair/old-hints-profile.ts'
 import { sitesPrefix, sitesProfileOf } from './sites-profile.ts'
 import { strongPrefix, strongProfileOf } from './strong/strong-profile.ts'
 import { withTools } from './tools-profile.ts'
@@ -338,7 +340,7 @@ export function profileOf(seed: string, operations: number): ClusterSimOptions {
   // These themes need their exact cluster, or take long enough.
   const isExact = [hotKey.keys, timedKeys].some((keys) => keys === profile.keys) || features.includes('lateRemovals')
   if (isExact || faults.includes('slowDisk')) return profile
-  return withTools(mustServe ? profile : withEviction(profile))
+  return withOldHints(withRareValues(withTools(mustServe ? profile : withEviction(profile))))
 }
 
 /** Draws the run of a seed, without an eviction. */

@@ -101,6 +101,8 @@ export type ClusterSimOptions = {
   /** Limits of all repair traffic (hints, exchanges, moves) and of hints. Default: as in production. */
   readonly repairBytesPerSecond?: number
   readonly hintBytesMax?: number
+  /** A lower limit on the age of hints. */
+  readonly hintLimits?: { readonly hintAgeMsMax: number }
   /** How long a node must be healthy before it leads its partitions again. Default: as in production. */
   readonly leadershipWaitMs?: number | undefined
   /** Milliseconds until writes below `sync` are on stable storage. Default: 100. */

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Clocks } from '../checkers/history.ts'
-import { type Knowledge, MergingHistory, type MergingWrite } from './merging-history.ts'
+import { type Knowledge, MergingHistory, type MergingWrite, memberValue } from './merging-history.ts'
 
 const site = 'east'
 const attemptAt = (atMs: number) => ({ node: 'n0', atMs, endedMs: atMs + 10, site })
@@ -30,7 +30,14 @@ function problemOf(
   const history = new MergingHistory()
   const fields = new Map(text === undefined ? [] : [['', text]])
   history.writes.push(...writes)
-  history.reads.push({ label: 'read', key: 'key', fields, beganMs: 1000, endedMs: 1000, site: readSite })
+  history.reads.push({
+    label: 'read',
+    key: writes[0]?.key ?? 'key',
+    fields,
+    beganMs: 1000,
+    endedMs: 1000,
+    site: readSite,
+  })
   try {
     history.check(true, clocks)
     return undefined
@@ -53,6 +60,30 @@ test('MergingHistory: a rename removes exactly the increments that it has read',
   assert.equal(problemOf([increment, later, rename], '4'), undefined)
   assert.equal(problemOf([increment, later, rename]), 'later is lost')
   assert.equal(problemOf([increment, later, rename], '5'), 'increment is back after rename')
+})
+
+test('MergingHistory: a rename removes the put that it has read, and no later one', () => {
+  const rename = { ...ackedDelete(200), label: 'rename', observed: new Map([['', 'v']]), observedMs: 120 }
+  const later = { ...put, ...ackedDelete(150), label: 'later', field: '', value: 'w' }
+  assert.equal(problemOf([put, rename]), undefined)
+  assert.equal(problemOf([put, rename], 'v'), 'put is back after rename')
+  assert.equal(problemOf([put, later, rename]), 'later is lost')
+})
+
+test('MergingHistory: a negative increment counts once', () => {
+  const plusOne = { ...increment, key: 'signed' }
+  const writes = [plusOne, { ...plusOne, label: 'minus four', digit: 1 }]
+  assert.equal(problemOf(writes, '-3'), undefined)
+  assert.equal(problemOf(writes, '-7'), 'counted twice')
+  assert.equal(problemOf(writes, '1'), 'minus four is lost')
+})
+
+test('MergingHistory: a removed member returns only by another add', () => {
+  const addAt = (atMs: number) => ({ ...ackedDelete(atMs), label: 'add', field: '', value: memberValue })
+  assert.equal(problemOf([addAt(100), ackedDelete(200)], memberValue), 'add is back after delete')
+  assert.equal(problemOf([addAt(100), ackedDelete(200), addAt(300)], memberValue), undefined)
+  assert.equal(problemOf([addAt(100), ackedDelete(200), addAt(300)]), 'add is lost')
+  assert.equal(problemOf([ackedDelete(200)], memberValue), 'not written')
 })
 
 test('MergingHistory: a hedged or failed removal takes a later write only within the clock offset', () => {

@@ -1,11 +1,12 @@
 /**
  * Checks what the clients of a merging bucket have seen. Increment number i of a field adds 4^i, so
- * the digits of a total show how often each one has counted. Each put has a value of its own.
+ * the digits of a total show how often each one has counted. In a signed counter it adds (-4)^i.
+ * Each put has a value of its own. Adding a member to a set is a put, but always of the same value.
  *
  *   once        no increment counts twice, and none that has not begun or was refused
  *   kept        an acknowledged increment or put stays, unless a removal may have seen it
  *   removed     what a removal must have seen does not come back
- *   renamed     a RENAME removes exactly the increments that it has read
+ *   renamed     a RENAME removes exactly the increments that it has read, and no later put
  *   replaced    an expiry does not come back after a write that has seen any of its attempts
  *   decided     SET NX wins only on an absent key, and loses only to a value that later reads find
  *
@@ -14,8 +15,14 @@
  * it spares the writes that began after its attempt had ended (docs/guides/merging-buckets.md).
  */
 import type { ResponseValue } from '../../../../src/model/requests.ts'
-import { hashContentType } from '../../../../src/model/versions/collection-format.ts'
+import { hashContentType, setContentType } from '../../../../src/model/versions/collection-format.ts'
 import { type Clocks, HistoryViolation, roundingMs } from '../checkers/history.ts'
+
+/** The value of each member of a set. */
+export const memberValue = 'in the set'
+
+/** Increment number i of a key adds the i-th power of this. */
+export const baseOf = (key: string): bigint => (key.includes('signed') ? -4n : 4n)
 
 /** By node: the latest time there of which a node may know. */
 export type Knowledge = ReadonlyMap<string, number>
@@ -52,8 +59,9 @@ export type MergingWrite = {
   readonly value?: string
   /** It removes what it has seen of the field or the key. A put does, too. */
   readonly removes: boolean
-  /** Set for a RENAME: the totals that it has read, by field. */
+  /** Set for a RENAME: the values that it has read, by field, and when it had them. */
   readonly observed?: ReadonlyMap<string, string>
+  readonly observedMs?: number
   /** SET NX. Without a `value`, it puts the 0 at which a counter starts. */
   readonly ifAbsent?: boolean
   /** Set if it may give the key an expiry. */
@@ -168,7 +176,7 @@ function removalOf(
   const isSeenBy = ({ beganMs, attempts, observed }: MergingWrite): boolean =>
     observed === undefined
       ? attempts.every(({ site }) => follows({ beganMs, site }, write, isStrict))
-      : isCountedIn(observed, write)
+      : isShownIn(observed, write)
   return writes.find((each) => each.removes && follows(read, each, isStrict) && isSeenBy(each))
 }
 
@@ -212,17 +220,21 @@ function problemOf(
 ): string | undefined {
   const zeros = writes.filter(({ ifAbsent, value }) => ifAbsent && value === undefined)
   const isCounter = zeros.length > 0 || writes.some(({ digit }) => digit !== undefined)
-  const digits = isCounter ? [...BigInt(text ?? 0).toString(4)].reverse() : []
-  if (digits.some((digit) => digit !== '0' && digit !== '1')) return 'counted twice'
+  const digits = isCounter ? digitsOf(read.key, text) : []
+  if (digits.some((digit) => digit > 1)) return 'counted twice'
   const isShown = ({ digit, value }: MergingWrite): boolean =>
-    digit === undefined ? value !== undefined && value === text : digits[digit] === '1'
+    digit === undefined ? value !== undefined && value === text : digits[digit] === 1
   const shown = writes.filter((write) => isShown(write) && write.beganMs <= read.endedMs)
-  const count = isCounter ? digits.filter((digit) => digit === '1').length : Number(text !== undefined)
+  const count = isCounter ? digits.filter((digit) => digit === 1).length : Number(text !== undefined)
   const mayBeZero = zeros.some((zero) => zero.beganMs <= read.endedMs && !removalOf(zero, read, writes, isStrict))
-  if (shown.length !== count || (text !== undefined && count === 0 && !mayBeZero)) return 'not written'
+  // One add is enough to explain a member.
+  const isMember = text === memberValue
+  if ((isMember ? shown.length === 0 : shown.length !== count) || (text !== undefined && count === 0 && !mayBeZero))
+    return 'not written'
 
   const removals = writes.filter(({ removes, beganMs }) => removes && beganMs <= read.endedMs)
-  for (const write of shown) {
+  const isExplained = isMember && shown.some((add) => !removalOf(add, read, removals, isStrict))
+  for (const write of isExplained ? [] : shown) {
     const removal = removalOf(write, read, removals, isStrict)
     if (removal !== undefined) return `${write.label} is back after ${removal.label}`
   }
@@ -242,13 +254,25 @@ function problemOf(
   return undefined
 }
 
-function isCountedIn(totals: ReadonlyMap<string, string>, { field, digit }: MergingWrite): boolean {
-  return digit !== undefined && (BigInt(totals.get(field!) ?? 0) >> BigInt(2 * digit)) % 4n !== 0n
+/** Returns how often each increment counts in a total. In base 4, a negative total has endless 3s. */
+function digitsOf(key: string, total: string | undefined): number[] {
+  const digits: number[] = []
+  for (let rest = BigInt(total ?? 0); rest !== 0n && digits.length < 64; rest = (rest - (rest & 3n)) / baseOf(key))
+    digits.push(Number(rest & 3n))
+  return digits
+}
+
+/** Whether the values of a key show an increment or a put. */
+export function isShownIn(values: ReadonlyMap<string, string>, { key, field, digit, value }: MergingWrite): boolean {
+  const text = values.get(field!)
+  return digit === undefined ? value !== undefined && value === text : (digitsOf(key, text)[digit] ?? 0) > 0
 }
 
 function mayHaveSeen(removal: MergingWrite, write: MergingWrite, { apartMs }: Clocks): boolean {
   const { attempts } = write
-  if (removal.observed !== undefined && write.digit !== undefined) return isCountedIn(removal.observed, write)
+  if (removal.observed !== undefined && write.digit !== undefined) return isShownIn(removal.observed, write)
+  // A rename also takes the puts that a concurrent one has hidden from it.
+  if (removal.observedMs !== undefined) return attempts[0]!.atMs <= removal.observedMs
   const knowledge = removal.ack?.knowledge
   if (knowledge !== undefined) return attempts.some(({ node, atMs }) => (knowledge.get(node) ?? -1) >= atMs)
   return removal.attempts.some(({ endedMs }) => attempts[0]!.atMs <= endedMs + apartMs + roundingMs)
@@ -263,10 +287,11 @@ function mayHaveExpired({ beganMs, ttlMs }: MergingWrite, { endedMs }: MergingRe
   )
 }
 
-/** Returns the fields of a map, or else one field with the name ''. */
+/** Returns the fields of a map or the members of a set, or else one field with the name ''. */
 export function fieldsOf(stored: Pick<ResponseValue, 'value' | 'contentType'> | undefined): Map<string, string> {
   if (stored === undefined) return new Map()
   const text = Buffer.from(stored.value).toString()
+  if (stored.contentType === setContentType) return new Map(JSON.parse(text).map((name: string) => [name, memberValue]))
   return new Map(
     stored.contentType === hashContentType ? Object.entries(JSON.parse(text, withAllDigits)) : [['', text]],
   )

@@ -22,7 +22,14 @@ import { fieldIncrement, fieldPut, noEdit } from '../../../../src/model/versions
 import { type WriteNumber, WriteNumbers } from '../../../../src/model/write-numbers.ts'
 import type { SimNode } from '../sim-node.ts'
 import type { WorkloadHost } from '../workload-host.ts'
-import { fieldsOf, type MergingAttempt, MergingHistory, type MergingWrite } from './merging-history.ts'
+import {
+  baseOf,
+  fieldsOf,
+  type MergingAttempt,
+  MergingHistory,
+  type MergingWrite,
+  memberValue,
+} from './merging-history.ts'
 import { Renames } from './renames.ts'
 
 /**
@@ -35,11 +42,19 @@ export const mergingKeys = kinds.map((kind, index) => `{tag${index % 2}}${kind}$
 export const nxKeys = ['{tag0}claim0', '{tag1}claim1', '{tag0}limit']
 /** These keys are never deleted. Each write has its own long TTL, so a read shows whose expiry holds. */
 export const timedKeys = ['{tag0}timed-counter', '{tag1}timed-fields', '{tag0}timed-string']
+/**
+ * A `set` has members that are added and removed. Every other increment of a `signed` counter is
+ * negative. A `moved` key has values that are put, and is renamed.
+ */
+export const variedKeys = ['{tag0}set', '{tag1}signed-reset', '{tag0}signed-map', '{tag1}moved-fields']
+/** Clients often change the TTL of these, so that one site extends what expires in another. */
+export const sessionKeys = ['{tag0}session-map', '{tag1}session-fields']
 /** Only the stories of healing write these keys. */
 export const quietMergingKeys = Array.from({ length: 6 }, (_, index) => `quiet-total${index}`)
 const dayMs = 86_400_000
 /** Longer than any jump of a clock. */
 const limitTtlMs = 100 * dayMs
+const sessionTtlsMs = [20, 100, 300, 1000, limitTtlMs]
 
 /** Returns the write that the Redis front end makes of SET NX. */
 export function setNx(value: string, ttlMs?: number): Omit<WriteOperation, 'key'> {
@@ -108,7 +123,8 @@ export class MergingWorkload {
   get #keys(): readonly string[] {
     const { bucket, keys } = this.#sim
     const quiet = this.#sim.keysOf(bucket).filter((key) => quietMergingKeys.includes(key))
-    return [...mergingKeys, ...(bucket.nonExclusiveNx ? nxKeys : []), ...keys.filter(isTimed), ...quiet]
+    const drawn = keys.filter((key) => [...timedKeys, ...variedKeys, ...sessionKeys].includes(key))
+    return [...mergingKeys, ...(bucket.nonExclusiveNx ? nxKeys : []), ...drawn, ...quiet]
   }
 
   #knowledgeOf(node: string): Map<string, number> {
@@ -121,7 +137,11 @@ export class MergingWorkload {
   #plan(key: string): Planned | undefined {
     if (isTimed(key)) return this.#planTimed(key)
     const { random } = this.#sim
-    const isOfFields = key.includes('map') || key.includes('fields')
+    const isSession = sessionKeys.includes(key)
+    if (isSession && random.chance(1, 3)) return touchOf(key, random.pick(sessionTtlsMs))
+    const sessionOptions = isSession && random.chance(2, 3) ? { ttlMs: random.pick(sessionTtlsMs) } : {}
+    const isSet = key.endsWith('}set')
+    const isOfFields = isSet || key.includes('map') || key.includes('fields')
     const field = isOfFields ? random.pick(['a', 'b']) : ''
     const edit = (changes: object) => ({ op: 'edit', value: Buffer.from(JSON.stringify(changes)) }) as const
     const nx = this.#sim.bucket.nonExclusiveNx && !isOfFields ? this.#planNx(key) : undefined
@@ -130,18 +150,19 @@ export class MergingWorkload {
     if (isDeletable(key) && random.chance(1, 5)) {
       if (isOfFields && random.chance(2, 3)) return { key, field, removes: true, operation: edit({ remove: [field] }) }
       if (!key.includes('window') || random.chance(1, 2)) return deleteOf(key)
-      return { key, field: undefined, removes: false, operation: { op: 'touch', options: { ttlMs: this.#drawTtl() } } }
+      return touchOf(key, this.#drawTtl())
     }
+    if (isSet) return { key, field, value: memberValue, removes: true, operation: edit({ add: [field] }) }
     if (key.includes('fields')) {
       const value = `v${this.history.writes.length}`
       return { key, field, value, removes: true, operation: edit({ set: { [field]: value } }) }
     }
     const digit = this.#nextDigit(key + field)
     if (digit === undefined) return undefined
-    const amount = 4n ** BigInt(digit)
-    const options = key.includes('window') ? { ttlMs: this.#drawTtl() } : {}
+    const amount = baseOf(key) ** BigInt(digit)
+    const options = key.includes('window') ? { ttlMs: this.#drawTtl() } : sessionOptions
     const operation: Planned['operation'] = isOfFields
-      ? { op: 'edit', edit: { ...noEdit, type: 'hash', fields: new Map([[field, fieldIncrement(amount)]]) } }
+      ? { op: 'edit', edit: { ...noEdit, type: 'hash', fields: new Map([[field, fieldIncrement(amount)]]) }, options }
       : { op: 'increment', value: Buffer.from(String(amount)), options }
     return { key, field, digit, removes: false, operation }
   }
@@ -404,12 +425,14 @@ export class MergingWorkload {
     const { nowMs } = sim.events
     const actors = new ActorRegistry()
     const present: string[] = []
+    // Clocks may disagree on whether a session has expired, so its replicas are compared by one.
+    const latestMs = Math.max(...sim.nodes.map(({ clock }) => clock.epochMs()))
     for (const key of this.#keys) {
       const views = sim.replicasOf(key).map((node) => {
         const bytes = sim.observer.held(node, key)
         const set = decodeSet(bytes, 0, bytes.length, actors.indexOf)
         assert.ok(typeof set !== 'string')
-        const [version] = mergedVersions(set, node.clock.epochMs())!
+        const [version] = mergedVersions(set, sessionKeys.includes(key) ? latestMs : node.clock.epochMs())!
         assert.ok(!/window|limit/.test(key) || version?.expiresAtMs !== 0, `${key} has lost its expiry on ${node.name}`)
         return fieldsOf(version)
       })
@@ -435,7 +458,7 @@ export class MergingWorkload {
     )
     sim.passUntil(() => listed !== undefined, 2 * timeoutsMs.at(-1)!)
     if (listed instanceof SunwiseError) throw listed
-    const isCompared = (key: string): boolean => key.startsWith('{tag0}') && !/window|churn|ballast/.test(key)
+    const isCompared = (key: string): boolean => key.startsWith('{tag0}') && !/window|session|churn|ballast/.test(key)
     assert.deepEqual(listed?.filter(isCompared), present.filter(isCompared).sort(), 'A list differs from the values')
   }
 }
@@ -443,4 +466,10 @@ export class MergingWorkload {
 const isTimed = (key: string): boolean => timedKeys.includes(key)
 const isDeletable = (key: string): boolean => !/counter|limit|timed/.test(key)
 const deleteOf = (key: string): Planned => ({ key, field: undefined, removes: true, operation: { op: 'delete' } })
+const touchOf = (key: string, ttlMs: number): Planned => ({
+  key,
+  field: undefined,
+  removes: false,
+  operation: { op: 'touch', options: { ttlMs } },
+})
 const identityOf = ({ writeId, sequence, openFrom }: WriteNumber) => ({ id: writeId, sequence, openFrom })

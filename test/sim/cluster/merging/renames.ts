@@ -1,6 +1,6 @@
 /**
- * Drains the counters of a merging bucket as RENAME does (src/server/redis/rename.ts), while the
- * other clients increment them. Say a rename takes a key whose total has the increments 0 and 1.
+ * Drains the keys of a merging bucket as RENAME does (src/server/redis/rename.ts), while the
+ * other clients write to them. Say a rename takes a key whose total has the increments 0 and 1.
  * Its removal must then delete these two for good, and no other (merging-history.ts).
  */
 import { noBytes } from '../../../../src/base/bytes.ts'
@@ -36,7 +36,7 @@ export class Renames {
   accompany(key: string): void {
     const sim = this.#sim
     const serving = sim.nodes.filter((node) => sim.serves(node))
-    if (!/reset|map/.test(key) || serving.length === 0 || this.#random.chance(1, 2)) return
+    if (!/reset|map|moved/.test(key) || serving.length === 0 || this.#random.chance(1, 2)) return
     const rename = { id: ++this.#begun, key, at: this.#random.pick(serving) }
     const beganMs = sim.events.nowMs
     this.#send(rename, 'take', noBytes, (_error, response) => {
@@ -46,14 +46,15 @@ export class Renames {
       const site = response.receipt.degraded ? undefined : this.#siteOf(rename)
       const label = `the claim of rename ${rename.id} at ${rename.at.name}`
       this.#history.reads.push({ label, key, fields, beganMs, endedMs: sim.events.nowMs, site })
+      const observedMs = sim.events.nowMs
       sim.events.after(this.#random.fraction() * this.#random.pick(copiesMs), () => {
         if (this.#random.chance(1, 6)) this.#send(rename, 'release', noBytes, () => {})
-        else this.#remove(rename, state, fields)
+        else this.#remove(rename, state, fields, observedMs)
       })
     })
   }
 
-  #remove(rename: Rename, state: Uint8Array, observed: ReadonlyMap<string, string>): void {
+  #remove(rename: Rename, state: Uint8Array, observed: ReadonlyMap<string, string>, observedMs: number): void {
     const sim = this.#sim
     const { key, id, at } = rename
     const { nowMs } = sim.events
@@ -63,6 +64,7 @@ export class Renames {
       field: undefined,
       removes: true,
       observed,
+      observedMs,
       beganMs: nowMs,
       attempts: [{ node: at.name, atMs: nowMs, endedMs: nowMs + timeoutMs, site: undefined }],
     }
