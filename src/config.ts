@@ -101,6 +101,14 @@ export const BucketLimits = {
   transactionResponseBytesMax: 8 * MiB,
   /** A transaction may read this much without waiting for memory, because the number of requests limits it. */
   uncountedReadBytesMax: 64 * KiB,
+  /**
+   * A small request, such as a `touch`, may rewrite a large record. A strong bucket's **window**
+   * limits the bytes of such records in flight, so that they cannot fill the shared connections
+   * (buckets/strong/leader.ts). The bucket sends further ones while less than this is in flight.
+   */
+  windowBytesMax: 2 * MiB,
+  /** A step needs the window only if its records exceed twice its requests by more than this. */
+  smallRecordsBytesMax: 16 * KiB,
   /** Bytes that one transaction may write, unless its bucket allows larger values (`transactionBytesMax`). */
   transactionBytesDefault: 4 * MiB,
   /**

@@ -44,7 +44,7 @@ import { countOf } from '../../cluster/masks.ts'
 import { decideQuorum, quorumLevel, suspectWaitMs } from '../../cluster/quorum.ts'
 import { healthOf } from '../../cluster/replica/replica-map.ts'
 import { lacksCapacity } from '../../cluster/request-errors.ts'
-import { DurabilityNumber, Limits } from '../../config.ts'
+import { BucketLimits, DurabilityNumber, Limits } from '../../config.ts'
 import { FrameKind } from '../../engine/frames/frame.ts'
 import { Operation } from '../../engine/frames/operation.ts'
 import { FrameReader, FrameWriter } from '../../engine/frames/packet.ts'
@@ -93,12 +93,6 @@ export type ProposalParts = CoordinatorParts & {
   readonly ended: (proposal: LeaderProposal, failure: SunwiseError | undefined) => void
 }
 
-/**
- * A small request, such as a `touch`, may rewrite a large record. A bucket's **window** limits the
- * bytes of such records in flight, so that they cannot fill the shared connections (leader.ts). A
- * step needs the window only if its records exceed twice its requests by more than this.
- */
-const smallRecordsBytesMax = 16 * 1024
 /**
  * If a proposal waits longer than this for the leader's disk, it fails, so that another replica can
  * lead. This applies only if the other replicas can form a majority.
@@ -356,7 +350,7 @@ export class LeaderProposal extends Operation {
     // A step without records still needs one call, in which a majority confirms the term. Otherwise
     // a deposed leader could respond with an old value.
     this.#callCount = Math.max(1, records)
-    if (excessBytes <= smallRecordsBytesMax) this.#beginRound('accepting', this.#callCount)
+    if (excessBytes <= BucketLimits.smallRecordsBytesMax) this.#beginRound('accepting', this.#callCount)
     else this.#enterWindow()
   }
 

@@ -20,7 +20,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import type { CoordinatorParts } from '../../cluster/coordinator-parts.ts'
 import type { LocalShards } from '../../cluster/replica/local-shards.ts'
 import { bucketNotKnownYet, tooLate } from '../../cluster/request-errors.ts'
-import { Limits, versionSetBytesMax } from '../../config.ts'
+import { BucketLimits, Limits, versionSetBytesMax } from '../../config.ts'
 import { FrameKind } from '../../engine/frames/frame.ts'
 import { nobody, Operation, OperationPool } from '../../engine/frames/operation.ts'
 import type { Handler, RequestFrame, Service } from '../../engine/frames/request-frame.ts'
@@ -50,8 +50,6 @@ type WaitingQueue = Queue & {
 const proposalKeysMax = Limits.transactionOperationsMax
 const proposalRequestsMax = 1024
 const proposalBytesMax = 1024 * 1024
-/** A bucket sends further large records of small requests while less than this is in flight. */
-const windowBytesMax = 2 * 1024 * 1024
 
 const malformed = (): SunwiseError => new SunwiseError('UNPROCESSABLE', 'The request is malformed')
 
@@ -321,7 +319,7 @@ export class Leader implements Service {
       const own = this.#window.filter(({ proposal }) => proposal.queue.bucketId === bucketId)
       const first = own.find(({ send }) => send !== undefined)
       const sentBytes = own.reduce((sum, { bytes, send }) => sum + (send === undefined ? bytes : 0), 0)
-      if (first === undefined || sentBytes >= windowBytesMax) return
+      if (first === undefined || sentBytes >= BucketLimits.windowBytesMax) return
       const send = first.send!
       first.send = undefined
       send()
