@@ -44,8 +44,10 @@ import {
   moveKinds,
   oneNodeKinds,
   outageKinds,
+  rareKinds,
   timeKinds,
 } from './cluster/faults/fault-kinds.ts'
+import { idlePartitionKinds } from './cluster/faults/idle-partition.ts'
 import { slowDiskKinds } from './cluster/faults/slow-disks.ts'
 import { healingPrefix, runUnattended } from './cluster/healing/unattended-run.ts'
 import { lifecyclePrefix, runLifecycle } from './cluster/lifecycle/lifecycle-run.ts'
@@ -74,6 +76,8 @@ const knownFaults: readonly FaultKind[] = [
   ...ambushKinds,
   ...absenceKinds,
   ...blackoutKinds,
+  ...rareKinds,
+  ...idlePartitionKinds,
 ]
 const scenarios = join(import.meta.dirname, '..', 'scenarios')
 const shrinkSecondsDefault = 30

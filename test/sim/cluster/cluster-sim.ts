@@ -207,6 +207,7 @@ export class ClusterSim {
     const beganMs = performance.now()
     using _hintLimits = lowerLimits({ ...this.options.hintLimits })
     using _ = lowerLimits({ ...this.options.mergingLimits, ...this.faults.slowDisks?.limits, ...this.strong?.limits })
+    using _limits = lowerLimits(this.options.limits ?? {})
     using _partitions = this.#usePartitions()
     using _absences = this.faults.absences
     using _checks = enableExpensiveChecks()
@@ -253,8 +254,7 @@ export class ClusterSim {
     this.listers.begin(this.options.listers ?? 0)
     this.watchers.begin(this.options.watchers ?? 0)
     if (this.options.faults.length > 0) this.faults.plan()
-    const isOver = (): boolean => this.faults.absences?.isOver !== false
-    this.runUntil(() => this.clients.finished >= this.options.operations && isOver(), 3_600_000)
+    this.runUntil(() => this.clients.finished >= this.options.operations && this.faults.isOver, 3_600_000)
     if (this.options.hasColdKeys) readColdKeys(this, (at) => this.clients.readAll(at))
     this.faults.end()
     checkFinally(this)

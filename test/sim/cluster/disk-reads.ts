@@ -23,6 +23,8 @@ export class DiskReads {
   /** Bytes of each reader, in all runs of the node. */
   readonly bytes: Record<Reader, number> = { shard: 0, node: 0, background: 0 }
   msPerByte = 0
+  /** Each read that begins now takes this much longer, and is asynchronous where it can be. */
+  stallMs = 0
   /** Whether the shard reads as if the disk were fast. Otherwise it reads asynchronously where it can. */
   shardBlocks = false
   /** Simulated time at which the shard's blocking reads are paid. */
@@ -44,7 +46,8 @@ export class DiskReads {
   }
 
   policyOf(thread: 'shard' | 'node'): ReadPolicy {
-    const mayWait = (): boolean => this.msPerByte === 0 || (thread === 'shard' && this.shardBlocks)
+    const mayWait = (): boolean =>
+      this.stallMs === 0 && (this.msPerByte === 0 || (thread === 'shard' && this.shardBlocks))
     return { mayWait, begin: () => 0, end: () => false }
   }
 
@@ -62,7 +65,7 @@ export class DiskReads {
   /** Counts a read, and returns how long it takes. */
   charge(bytes: number): number {
     this.bytes[this.reader] += bytes
-    const priceMs = this.reader === 'background' ? 0 : bytes * this.msPerByte
+    const priceMs = this.reader === 'background' ? 0 : bytes * this.msPerByte + this.stallMs
     this.lastEndMs = Math.max(this.lastEndMs, this.#events.nowMs + priceMs)
     return priceMs
   }

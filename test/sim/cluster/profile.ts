@@ -7,6 +7,7 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import type { ClusterSimOptions } from './cluster-sim.ts'
 import { withEviction } from './evicting-profile.ts'
 import { type FaultKind, faultKinds, losingKinds, unnoticedKinds } from './faults/fault-kinds.ts'
+import { withRareFaults } from './faults/rare-profile.ts'
 import { mergingKeys, nxKeys, timedKeys } from './merging/merging-workload.ts'
 import { withRareValues } from './merging/rare-values-profile.ts'
 import { withOldHints } from './repair/old-hints-profile.ts'
@@ -340,7 +341,7 @@ export function profileOf(seed: string, operations: number): ClusterSimOptions {
   // These themes need their exact cluster, or take long enough.
   const isExact = [hotKey.keys, timedKeys].some((keys) => keys === profile.keys) || features.includes('lateRemovals')
   if (isExact || faults.includes('slowDisk')) return profile
-  return withOldHints(withRareValues(withTools(mustServe ? profile : withEviction(profile))))
+  return withRareFaults(withOldHints(withRareValues(withTools(mustServe ? profile : withEviction(profile)))))
 }
 
 /** Draws the run of a seed, without an eviction. */

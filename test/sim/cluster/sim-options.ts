@@ -1,4 +1,5 @@
 /** The settings and the result of a simulated run. */
+import type { LimitName } from '../../../deploy/limit-groups.ts'
 import type { Durability } from '../../../src/config.ts'
 import type { Counts } from '../../support/counts.ts'
 import type { FaultKind } from './faults/fault-kinds.ts'
@@ -50,6 +51,8 @@ export type ClusterSimOptions = {
   readonly hasColdKeys?: boolean
   /** Replicas give dot bounds even for keys that they lack, as after a false positive of a filter. */
   readonly hasFalsePositives?: boolean
+  /** Limits of src/config.ts that are lower in this run. */
+  readonly limits?: Partial<Record<LimitName, number>>
   /** Lets small data be compacted like large data (TablesOptions). */
   readonly sliceBytesMin?: number
   /** Nodes have enough memory for keys in all partitions. */

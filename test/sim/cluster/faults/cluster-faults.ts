@@ -11,9 +11,11 @@ import type { SimNode } from '../sim-node.ts'
 import { siteKinds } from '../sim-sites.ts'
 import { Absences, absenceKinds } from './absences.ts'
 import { Ambushes, ambushKinds } from './ambushes.ts'
+import { BadChunks } from './bad-chunks.ts'
 import { changeFactor, changeSome, moveSome } from './changes.ts'
 import { drawAbsenceMs, type Fault } from './fault.ts'
 import type { FaultKind } from './fault-kinds.ts'
+import { IdlePartition, idlePartitionKinds } from './idle-partition.ts'
 import { endFaults, leap, networkFaults, sharedFaults } from './shared-faults.ts'
 import { endSlowReads, SlowDisks } from './slow-disks.ts'
 import { Upgrades } from './upgrades.ts'
@@ -26,12 +28,16 @@ const outageMs = { least: 5000, most: 8000 }
 /** Interval at which a started node is checked for whether it serves. */
 const servesMs = 200
 const pollMs = 5
+/** A write that takes longer may have got its dot from another replica. */
+const ownWriteMsMax = 10
 /** Time after the start in which the nodes have pinged each other. */
 const firstPingsMs = 1200
 
 export class ClusterFaults {
   readonly #sim: ClusterSim
   #ambushes: Ambushes | undefined
+  #idlePartition: IdlePartition | undefined
+  badChunks: BadChunks | undefined
   wrongClocks: WrongClocks | undefined
   readonly slowDisks: SlowDisks | undefined
   readonly absences: Absences | undefined
@@ -57,6 +63,13 @@ export class ClusterFaults {
       },
       end: () => this.wrongClocks?.end(),
     })),
+    ...faultsOf(idlePartitionKinds, (kind) => ({
+      strike: (sim) => {
+        this.#idlePartition ??= new IdlePartition(sim)
+        this.#idlePartition.strike(kind)
+      },
+      end: () => this.#idlePartition?.end(),
+    })),
     ...faultsOf(siteKinds, (kind) => ({ strike: ({ sites }) => sites.strike(kind) })),
     ...faultsOf(absenceKinds, (kind) => ({ isForVictim: true, strike: () => this.absences!.strike(kind) })),
     ...sharedFaults,
@@ -77,6 +90,19 @@ export class ClusterFaults {
         if (!node.isUp || this.absences?.isAway || nodes.every((other) => other === node || !other.isUp)) return
         if (!node.hasSnapshot || random.chance(1, 4)) node.takeSnapshot()
         else this.#rollBack(node)
+      },
+    },
+    unseenRollback: { isForVictim: true, strike: (_, node) => this.#rollBackUnseen(node) },
+    allBusy: {
+      strike: (sim) => {
+        for (const node of sim.nodes) sharedFaults.busy.strike(sim, node)
+        for (const node of sim.nodes) node.refusalOneIn = 3
+      },
+    },
+    badChunks: {
+      strike: (sim) => {
+        this.badChunks ??= new BadChunks(sim)
+        this.badChunks.isArmed = true
       },
     },
     outage: { strike: (sim) => beginOutage(sim, sim.victim) },
@@ -104,6 +130,11 @@ export class ClusterFaults {
     this.#upgrades = faults.includes('upgrade') ? new Upgrades(sim) : undefined
   }
 
+  /** Whether the faults that a run waits for have ended. */
+  get isOver(): boolean {
+    return this.absences?.isOver !== false && this.#idlePartition?.isOver !== false
+  }
+
   /** Sets up the faults that hold from the first request on. */
   prepare(): void {
     const sim = this.#sim
@@ -111,6 +142,11 @@ export class ClusterFaults {
     this.slowDisks?.begin()
     if (faults.includes('offset')) for (const node of sim.nodes) sharedFaults.offset.strike(sim, node)
     if (faults.includes('lag')) sharedFaults.lag.strike(sim)
+    // A short run may never draw them.
+    for (const kind of [...idlePartitionKinds, 'badChunks', 'allBusy'] as const)
+      if (faults.includes(kind)) this.#strike(kind)
+    // Other faults disturb most later strikes, so the first one ends before they begin.
+    sim.runUntil(() => this.#idlePartition?.isOver !== false, 60_000)
   }
 
   /** Lets one fault after the other strike, until `end`. */
@@ -169,6 +205,29 @@ export class ClusterFaults {
     events.after(awayMs + 1000, () => mendLinks(sim))
   }
 
+  /** Takes a snapshot of a node, and lets it write. Then restarts all others, and rolls the node back. */
+  #rollBackUnseen(node: SimNode): void {
+    const sim = this.#sim
+    const key = sim.keys.map((each) => `${each} unseen`).find((each) => sim.replicasOf(each).includes(node))
+    const isCalm = (): boolean =>
+      !sim.isHealed && !this.isRollingBack && !this.absences?.isAway && sim.nodes.every((each) => sim.serves(each))
+    if (key === undefined || !isCalm() || node.isPaused) return
+    const { actor } = node
+    const untilMs = sim.events.nowMs + ownWriteMsMax
+    node.takeSnapshot()
+    const crash = (): void => {
+      // The node asks only for the counters of the actor that its snapshot has.
+      if (!isCalm() || node.actor !== actor || sim.events.nowMs > untilMs) return
+      this.#rollBack(node)
+      for (const other of sim.nodes.filter((each) => each !== node)) {
+        other.kill()
+        other.start()
+      }
+    }
+    const write = { op: 'put', key: toBytes(key), value: toBytes('unseen'), options: { w: 'quorum' } } as const
+    node.act(({ router }) => router.mutate(sim.bucket, write, (error) => error ?? sim.events.after(0, crash)))
+  }
+
   /** Kills a node, and starts it from its snapshot once all other nodes can be reached. */
   #rollBack(node: SimNode): void {
     const sim = this.#sim
@@ -182,6 +241,7 @@ export class ClusterFaults {
     this.isRollingBack = true
     node.kill()
     this.#ambushes?.end()
+    this.#idlePartition?.end()
     this.wrongClocks?.end()
     network.mend()
     endFaults(sim, networkFaults)

@@ -3,6 +3,7 @@
 import type { siteKinds } from '../sim-sites.ts'
 import type { absenceKinds } from './absences.ts'
 import type { ambushKinds } from './ambushes.ts'
+import type { idlePartitionKinds } from './idle-partition.ts'
 import type { slowDiskKinds } from './slow-disks.ts'
 import type { upgradeKinds } from './upgrades.ts'
 import type { wrongClockKinds } from './wrong-clocks.ts'
@@ -77,7 +78,16 @@ export const lastNodeKinds = ['lastNode'] as const
 export const churnKinds = ['churn'] as const
 /** All nodes lose power at once. */
 export const blackoutKinds = ['blackout'] as const
+/**
+ * `allBusy` makes all nodes refuse frames at once, so that no replica takes a read repair.
+ * `badChunks` damages what a transfer copies (bad-chunks.ts). `unseenRollback` is a `rollback` by
+ * one write, whose witnesses crash before they store the node's progress. Only the counters in
+ * their data then show it. Use it together with `rollback`.
+ */
+export const rareKinds = ['allBusy', 'badChunks', 'unseenRollback'] as const
 export type FaultKind = (
+  | typeof rareKinds
+  | typeof idlePartitionKinds
   | typeof absenceKinds
   | typeof blackoutKinds
   | typeof ambushKinds

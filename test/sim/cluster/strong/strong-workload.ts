@@ -124,7 +124,12 @@ export class StrongWorkload {
 
   /** Sends a request beside those of the tasks, by default to any node. */
   send(at: SimNode | undefined, operation: StrongOperation, done = (): void => {}): void {
-    this.#request(this.#client(0), this.#sim.bucket, [operation], done, at, true)
+    this.transact(at, [operation], done)
+  }
+
+  /** Like `send`, for several operations. */
+  transact(at: SimNode | undefined, operations: readonly StrongOperation[], done: () => void): void {
+    this.#request(this.#client(0), this.#sim.bucket, operations, done, at, true)
   }
 
   /** Deletes the registers among these keys, by default each at any node. */
