@@ -35,7 +35,7 @@ import {
   upgradePrefix,
   watchPrefix,
 } from './cluster/profile.ts'
-import { sitesPrefix } from './cluster/sites-profile.ts'
+import { sitesPrefix } from './cluster/profiles/sites-profile.ts'
 import { strongPrefix } from './cluster/strong/strong-profile.ts'
 
 const project = join(import.meta.dirname, '..', '..')

@@ -41,7 +41,7 @@ export async function useStore(store: Store, key: string, advance: (ms: number) 
   // A conflict makes the update pause.
   let runs = 0
   const updated = strong.update<number>(key, async (count = 0) => {
-    if (runs++ === 0) await strong.increment(key)
+    if (runs++ === 0) await outside(() => strong.increment(key))
     return count + 1
   })
   assert.equal((await advancing(updated)).content, 3)

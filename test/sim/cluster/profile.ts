@@ -5,15 +5,15 @@
 
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import type { ClusterSimOptions } from './cluster-sim.ts'
-import { withEviction } from './evicting-profile.ts'
 import { type FaultKind, faultKinds, losingKinds, unnoticedKinds } from './faults/fault-kinds.ts'
-import { withRareFaults } from './faults/rare-profile.ts'
 import { mergingKeys, nxKeys, timedKeys } from './merging/merging-workload.ts'
 import { withRareValues } from './merging/rare-values-profile.ts'
-import { withOldHints } from './repair/old-hints-profile.ts'
-import { sitesPrefix, sitesProfileOf } from './sites-profile.ts'
+import { withEviction } from './profiles/evicting-profile.ts'
+import { withOldHints } from './profiles/old-hints-profile.ts'
+import { withRareFaults } from './profiles/rare-faults-profile.ts'
+import { sitesPrefix, sitesProfileOf } from './profiles/sites-profile.ts'
+import { withTools } from './profiles/tools-profile.ts'
 import { strongPrefix, strongProfileOf } from './strong/strong-profile.ts'
-import { withTools } from './tools-profile.ts'
 import { type Feature, featureKinds } from './workload.ts'
 
 /** One in this many seeds changes the members. Every partition then moves, which takes as long as ten other seeds. */

@@ -13,9 +13,9 @@ import { cases, seed as firstSeed } from '../../tier.ts'
 import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
 import { tapData } from './message-tap.ts'
 import { profileOf } from './profile.ts'
+import { sitesPrefix } from './profiles/sites-profile.ts'
 import { fillDisk, requestChange, SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
-import { sitesPrefix } from './sites-profile.ts'
 
 /** Disables routine exchanges. */
 const neverMs = 1e9

@@ -5,7 +5,7 @@ import { cases, seed } from '../../../tier.ts'
 import { ClusterSim } from '../cluster-sim.ts'
 import { LargePartition } from '../large-partition.ts'
 import { mergingPrefix, profileOf, slowDiskNumberOf, watchPrefix } from '../profile.ts'
-import { sitesPrefix } from '../sites-profile.ts'
+import { sitesPrefix } from '../profiles/sites-profile.ts'
 import { strongPrefix } from '../strong/strong-profile.ts'
 
 for (const shardBlocks of [true, false]) {

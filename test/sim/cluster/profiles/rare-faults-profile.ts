@@ -1,8 +1,8 @@
 /** Adds to some runs the faults and low limits that lead to code which the usual ones never reach. */
 import { SeededRandom } from '../../../../src/base/seeded-random.ts'
+import type { FaultKind } from '../faults/fault-kinds.ts'
+import { idlePartitionKinds } from '../faults/idle-partition.ts'
 import type { ClusterSimOptions } from '../sim-options.ts'
-import type { FaultKind } from './fault-kinds.ts'
-import { idlePartitionKinds } from './idle-partition.ts'
 
 /** Nearly every step needs the window, and waits until it is empty. */
 export const narrowWindow = { smallRecordsBytesMax: 0, windowBytesMax: 1 }

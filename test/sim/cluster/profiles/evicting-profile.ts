@@ -1,8 +1,8 @@
 /** Adds an eviction to half of the runs whose cluster can have one. */
-import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { ClusterLimits } from '../../../src/config.ts'
-import type { FaultKind } from './faults/fault-kinds.ts'
-import type { ClusterSimOptions } from './sim-options.ts'
+import { SeededRandom } from '../../../../src/base/seeded-random.ts'
+import { ClusterLimits } from '../../../../src/config.ts'
+import type { FaultKind } from '../faults/fault-kinds.ts'
+import type { ClusterSimOptions } from '../sim-options.ts'
 
 /** With fewer replicas, an eviction needs an operator. */
 const replicasLeast = 3

@@ -1,10 +1,10 @@
 /** Derives a run with several sites, or with requests that degrade, from a seed like `sites-42`. */
-import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import type { ClusterSimOptions } from './cluster-sim.ts'
-import { type FaultKind, faultKinds } from './faults/fault-kinds.ts'
-import { stabilityPauseMsOf } from './strong/strong-profile.ts'
-import { taskKinds } from './strong/strong-tasks.ts'
-import { type Feature, featureKinds } from './workload.ts'
+import { SeededRandom } from '../../../../src/base/seeded-random.ts'
+import type { ClusterSimOptions } from '../cluster-sim.ts'
+import { type FaultKind, faultKinds } from '../faults/fault-kinds.ts'
+import { stabilityPauseMsOf } from '../strong/strong-profile.ts'
+import { taskKinds } from '../strong/strong-tasks.ts'
+import { type Feature, featureKinds } from '../workload.ts'
 
 export const sitesPrefix = 'sites-'
 

@@ -1,10 +1,10 @@
 /** The clients that tools-profile.ts adds get far enough for their checks to mean something. */
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
-import { expectCoverage } from '../../runner/quotas.ts'
-import { seed } from '../../tier.ts'
-import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
-import { mergingKeys } from './merging/merging-workload.ts'
+import { expectCoverage } from '../../../runner/quotas.ts'
+import { seed } from '../../../tier.ts'
+import { ClusterSim, type ClusterSimOptions } from '../cluster-sim.ts'
+import { mergingKeys } from '../merging/merging-workload.ts'
 
 function run(t: TestContext, options: Partial<ClusterSimOptions>): ClusterSim {
   const sim = new ClusterSim({ seed: `tools ${seed}`, nodes: 3, operations: 120, faults: ['lag'], ...options })

@@ -1,7 +1,7 @@
 /** Adds to some runs the requests that only backups and the Redis server send. */
-import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import type { ClusterSimOptions } from './sim-options.ts'
-import type { Feature } from './workload.ts'
+import { SeededRandom } from '../../../../src/base/seeded-random.ts'
+import type { ClusterSimOptions } from '../sim-options.ts'
+import type { Feature } from '../workload.ts'
 
 export function withTools(profile: ClusterSimOptions): ClusterSimOptions {
   const random = new SeededRandom(`tools ${profile.seed}`)

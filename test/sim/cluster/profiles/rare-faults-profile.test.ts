@@ -6,7 +6,7 @@ import { StrongApplier } from '../../../../src/buckets/strong/apply.ts'
 import { expectCoverage } from '../../../runner/quotas.ts'
 import { seed } from '../../../tier.ts'
 import { ClusterSim, type ClusterSimOptions } from '../cluster-sim.ts'
-import { narrowWindow, smallChunks } from './rare-profile.ts'
+import { narrowWindow, smallChunks } from './rare-faults-profile.ts'
 
 function run(t: TestContext, options: Pick<ClusterSimOptions, 'faults'> & Partial<ClusterSimOptions>): ClusterSim {
   const sim = new ClusterSim({ seed: `rare ${seed}`, nodes: 3, operations: 1, hasFewPartitions: true, ...options })
