@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import type { Store } from '../../../src/client/api/store.ts'
+import { outside } from '../../conformance/outside.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 
 const hourMs = 3_600_000

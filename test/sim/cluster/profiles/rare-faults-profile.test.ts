@@ -1,4 +1,4 @@
-/** The faults that rare-profile.ts adds lead to the refusals that they are made for. */
+/** The faults that rare-faults-profile.ts adds lead to the refusals that they are made for. */
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { SunwiseError } from '../../../../src/base/errors.ts'
