@@ -5,6 +5,7 @@
  * `heal-short-N` have fewer operations and faults, for tests.
  */
 import assert from 'node:assert/strict'
+import { isDriver } from '../../../../src/cluster/topology/move-driver.ts'
 import { blockedMovesOf } from '../../../../src/cluster/topology/moves.ts'
 import { changeReplicationFactor } from '../../../../src/cluster/topology/transitions.ts'
 import { lowerLimits } from '../../../support/limits.ts'
@@ -189,7 +190,9 @@ const stories = {
   },
   /** The nodes return one by one, long after `heal-after`. */
   outage(run) {
-    const lost = run.random.shuffle(run.begin(plain(5))).slice(0, 2)
+    // A driver that has restarted would not know how long the other node has been down.
+    const followers = run.begin(plain(5)).filter(({ topology, sim }) => !isDriver(topology!, sim.nodeId, () => true))
+    const lost = run.random.shuffle(followers).slice(0, 2)
     for (const node of lost) run.stop(node)
     run.expectWait('outage')
     for (const node of lost) {
