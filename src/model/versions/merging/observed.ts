@@ -17,16 +17,19 @@ export function withoutValues(encoded: Uint8Array): Uint8Array {
   return encodeState(state, true)
 }
 
-/** Whether `state` still has all items and increments of `observed`. */
+/**
+ * Whether `state` has all items and increments of `observed`. It may also lack some that it has
+ * never received, if the client has read them on the other side of a network partition.
+ */
 export function hasAllOf(state: MergingState, observed: MergingState): boolean {
   return observed.fields.entries().every(([key, { items, subtotals }]) => {
     const current = state.fields.get(key) ?? emptyField
     return (
       items.every((item) => current.items.some((each) => compareEditDots(each, item) === 0)) &&
-      subtotals.every(
-        ({ actor, counter, removed }) =>
-          removed.upTo >= counter || subtotalOf(state, key, actor)?.removed.upTo === removed.upTo,
-      )
+      subtotals.every(({ actor, counter, removed }) => {
+        const own = subtotalOf(state, key, actor)
+        return removed.upTo >= counter || (own?.removed.upTo === removed.upTo && own.counter >= counter)
+      })
     )
   })
 }

@@ -108,3 +108,23 @@ test('Claims: if the origin is isolated, another replica removes what was read (
   sim.passUntilNoticed()
   cluster.assertEverywhere(['3'])
 })
+
+test('Claims: a replica that lacks an increment which was read does not report its removal (slow)', () => {
+  using cluster = new ClaimCluster()
+  const { sim } = cluster
+  const [a, b] = cluster.replicas
+  sim.network.isolated.add(a.name)
+  sim.pass(20_000)
+  // Only A has this increment. The others know its earlier one, and would remove just that.
+  cluster.totalsOf([cluster.begin(a, 'increment', '100', { w: 'one' })])
+  const taken = cluster.send(a, {
+    op: 'edit',
+    edit: { ...noEdit, claim: { id: 1, step: 'take', observed: noBytes } },
+    options: { w: 'one' },
+  })
+  assert.equal(cluster.outcomeOf(taken), 'ok')
+  assert.equal(cluster.run(b, 1, 'remove', taken), 'CONFLICT')
+  sim.network.isolated.clear()
+  sim.passUntilNoticed()
+  cluster.assertEverywhere(['115'])
+})
