@@ -44,6 +44,8 @@ export type ReadOwner = {
   readonly groups?: readonly number[]
   /** Called before the first replica is asked, and again if the read starts over. */
   beforeCalls?(): void
+  /** Returns the replicas to ask last, as a mask. */
+  slowReplicas?(): number
   /** Called with each response of a replica, before the read compares and counts it. */
   onResponse?(response: ResponseFrame, position: number): void
 }
@@ -146,7 +148,7 @@ export class QuorumRead<Owner extends ReadOwner = ReadOwner> extends QuorumCall 
   }
 
   protected override nextOf(mask: number): number {
-    const slow = this.frame.has(RequestFlag.hedged) ? this.quorum.plan.self : 0
+    const slow = this.frame.has(RequestFlag.hedged) ? this.quorum.plan.self : (this.owner.slowReplicas?.() ?? 0)
     return super.nextOf(mask & ~slow || mask)
   }
 

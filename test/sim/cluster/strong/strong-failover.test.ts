@@ -191,3 +191,17 @@ test('Strong failover: a write that was lost with its leader succeeds within a s
   assert.ok(sim.events.nowMs - beganMs < 1000, `The write took ${sim.events.nowMs - beganMs} ms`)
   assert.deepEqual(client.values(second, key), ['second'])
 })
+
+test('Strong failover: a new leader does not wait for the paused one in each prepare (slow)', () => {
+  const { sim, client, leader, second, third } = simCluster('prepares')
+  leader.pause(10_000)
+  assert.equal(readFromLeader(client, third, a), '')
+  assertLeads(sim, second)
+  // The new leader needs this time to find out by itself that the old one is slow.
+  sim.pass(500)
+  assert.ok(second.node.isAlive(leader.nodeId), 'the paused node still counts as up')
+  const beganMs = sim.events.nowMs
+  // Each new key needs a prepare. A hedge would come only with the next tick, after 100 ms.
+  for (let index = 0; index < 5; index++) client.put(second, `{key}${index}`, 'new')
+  assert.ok(sim.events.nowMs - beganMs < 100, `The puts took ${sim.events.nowMs - beganMs} ms`)
+})
