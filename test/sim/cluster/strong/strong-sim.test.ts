@@ -71,13 +71,17 @@ test('Strong buckets: seeds with Redis clients send every kind of command, and a
 })
 
 test('Strong buckets: seeds of the sweep return leadership to preferred replicas (slow)', () => {
-  const sim = new ClusterSim(profileOf(`${strongPrefix}10`, sweepOperations))
   let transfers = 0
-  tap(sim, ({ channel, body }) => {
-    if (channel === Channel.data) transfers += entriesIn(body).filter(({ kind }) => kind === FrameKind.takeOver).length
-    return true
-  })
-  assert.deepEqual(sim.run().violations, [])
+  // Any change of the code changes a run, so no single seed is sure to have a transfer.
+  for (let number = 10; number < 20 && transfers === 0; number++) {
+    const sim = new ClusterSim(profileOf(strongPrefix + number, sweepOperations))
+    tap(sim, ({ channel, body }) => {
+      if (channel === Channel.data)
+        transfers += entriesIn(body).filter(({ kind }) => kind === FrameKind.takeOver).length
+      return true
+    })
+    assert.deepEqual(sim.run().violations, [])
+  }
   assert.ok(transfers > 0)
 })
 
