@@ -49,6 +49,8 @@ import {
 } from './cluster/faults/fault-kinds.ts'
 import { idlePartitionKinds } from './cluster/faults/idle-partition.ts'
 import { slowDiskKinds } from './cluster/faults/slow-disks.ts'
+import { upgradeKinds } from './cluster/faults/upgrades.ts'
+import { wrongClockKinds } from './cluster/faults/wrong-clocks.ts'
 import { healingPrefix, runUnattended } from './cluster/healing/unattended-run.ts'
 import { lifecyclePrefix, runLifecycle } from './cluster/lifecycle/lifecycle-run.ts'
 import { profileOf } from './cluster/profile.ts'
@@ -74,6 +76,8 @@ const knownFaults: readonly FaultKind[] = [
   ...lastNodeKinds,
   ...siteKinds,
   ...ambushKinds,
+  ...upgradeKinds,
+  ...wrongClockKinds,
   ...absenceKinds,
   ...blackoutKinds,
   ...rareKinds,

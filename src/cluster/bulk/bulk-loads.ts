@@ -1,6 +1,7 @@
 /**
- * Coordinates loads. A **load** writes a sorted page of new keys into an available bucket, as a
- * table on each replica, by the same ingest as a transfer. It takes the steps of a blind put:
+ * Coordinates bulk loads. A **bulk load** writes a sorted page of new keys into an available
+ * bucket, as a table on each replica, by the same ingest as a transfer. It takes the steps of a
+ * blind put:
  *
  *   1. One replica of each partition assigns the dots, and stores the keys that it does not hold
  *      yet.
@@ -45,7 +46,7 @@ const windowBytes = 2 * RepairLimits.transferChunkBytesMax
 export class BulkLoads implements Service {
   readonly receiver: BulkReceiver
   readonly #options: BulkLoadsOptions
-  /** Each has a copy of its page. Loads beyond `ingestsMax` are refused. */
+  /** Each has a copy of its page. Bulk loads beyond `ingestsMax` are refused. */
   #running = 0
 
   constructor(options: BulkLoadsOptions) {

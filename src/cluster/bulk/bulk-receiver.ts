@@ -1,5 +1,5 @@
 /**
- * A replica's side of loads (bulk-loads.ts). It passes the chunks to one ingest in each of their
+ * A replica's side of bulk loads (bulk-loads.ts). It passes the chunks to one ingest in each of their
  * shards, and commits these when the coordinator has sent all.
  */
 import { ByteWriter, keyText } from '../../base/bytes.ts'

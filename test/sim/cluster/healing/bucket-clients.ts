@@ -92,8 +92,10 @@ export class BucketClients implements WorkloadHost {
   /** Call this when the replicas have been compared. */
   check(): void {
     const { clients, observer, clocks } = this
-    if (clients instanceof Workload) this.history.check(observer.finalObservations(), true, clocks)
-    else if (clients instanceof MergingWorkload) {
+    if (clients instanceof Workload) {
+      this.history.check(observer.finalObservations(), true, clocks)
+      this.#checkReadable()
+    } else if (clients instanceof MergingWorkload) {
       clients.readFinally()
       clients.history.check(true, clocks)
     } else {
@@ -103,6 +105,21 @@ export class BucketClients implements WorkloadHost {
           assert.ok(observer.held(node, key).length > emptyRecord.length, `lost copy: ${node.name} lacks ${key}`)
       clients.readFinally()
       clients.history.check(clocks)
+    }
+  }
+
+  /** Intact replicas are not enough: a client must be able to read them all. */
+  #checkReadable(): void {
+    const at = this.anyServing()!
+    for (const key of [...this.keys, ...this.#quietKeys]) {
+      let outcome: string | undefined
+      at.act(() =>
+        this.routerOf(at).get(this.bucket, Buffer.from(key), { r: 'all' }, (error) => {
+          outcome = error?.code ?? 'ok'
+        }),
+      )
+      this.#cluster.until('a read ends', () => outcome !== undefined)
+      assert.equal(outcome, 'ok', `unavailable: the last read of ${key} at ${at.name} failed with ${outcome}`)
     }
   }
 
