@@ -54,7 +54,9 @@ const descriptionShape = v.object({
   /** The topology still lacks the node's name or its vote. */
   isStarting: flag,
   /** Set by a node that tries to join in vain (member/lifecycle/registration.ts). No topology describes it. */
-  refusedJoin: v.optional(v.object({ name: text, site: text, zone: text, reason: text, replaces: maybe(hex64) })),
+  refusedJoin: v.optional(
+    v.object({ name: text, site: text, zone: text, reason: text, replaces: maybe(hex64), dueInMs: maybe(uint) }),
+  ),
   findings: v.array(v.object({ kind: text, detail: text, tag: maybe(text), sinceMs: uint })),
   /** The partitions whose shard is down, refuses to grow, or may lack data. */
   impaired: v.object({ offline: v.array(u32), full: v.array(u32), resyncing: v.array(u32) }),

@@ -256,7 +256,7 @@ const load: NodeReport['load'] = {
   threads: { nodeThreadShare: 0.5, shardShare: 0.25, coreWaitShare: 0.125 },
 }
 
-const refusedJoin = { name: 'db2', site: 'east', zone: '', reason: 'Cannot', replaces: b }
+const refusedJoin = { name: 'db2', site: 'east', zone: '', reason: 'Cannot', replaces: b, dueInMs: 8000 }
 
 format('report messages', reportCodec, [
   { type: 'request', requestId: 5, request: { sinceMs: 4 } },

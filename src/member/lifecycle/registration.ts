@@ -13,10 +13,11 @@
 
 import { formatDurationMs } from '../../base/duration.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import type { EvictionWait } from '../../cluster/healing/healing-report.ts'
+import type { Outlook } from '../../cluster/healing/healing-report.ts'
 import { cancelEviction, canStay, rejoin } from '../../cluster/topology/evictions.ts'
 import { withNames } from '../../cluster/topology/member-names.ts'
 import type { ChangeOutcome, TopologyChange } from '../../cluster/topology/proposals.ts'
+import { whyNoMajority } from '../../cluster/topology/silent-voters.ts'
 import {
   hasSite,
   isRefusal,
@@ -36,7 +37,12 @@ import type { LifecycleOptions, OwnEntry } from './lifecycle-options.ts'
 const retryMs = 1000
 
 /** Why a node cannot join now, with advice. `replaces` is the id of the member whose place it wants. */
-export type JoinRefusal = { readonly reason: string; readonly replaces: string | undefined }
+export type JoinRefusal = {
+  readonly reason: string
+  readonly replaces: string | undefined
+  /** The time until it replaces that member. Undefined if waiting is not enough. */
+  readonly dueInMs: number | undefined
+}
 
 export class Registration {
   readonly #options: LifecycleOptions
@@ -47,8 +53,8 @@ export class Registration {
   #refusal: string | undefined
   /** Whether --replaces has named a member. If an operator then removes that member, the node simply joins. */
   #hasFoundReplaced = false
-  /** Why this node does not replace the member that has its name or address. */
-  #takeOverWait: EvictionWait | undefined
+  /** When this node replaces the member that has its name or address, or why it does not. */
+  #takeOver: Outlook | undefined
   #isStopped = false
 
   constructor(options: LifecycleOptions, fail: (error: SunwiseError) => void) {
@@ -120,7 +126,11 @@ export class Registration {
     const other = this.#conflictOf(member)
     const reason = other === undefined ? this.#refusal : this.#describeConflict(member, other)
     const replaces = other !== undefined && this.#mayTakeOver(member, other) ? other.nodeId : this.#replacedBy(member)
-    return reason === undefined ? undefined : { reason, replaces }
+    if (reason === undefined) return undefined
+    if (other === undefined || other.nodeId !== replaces) return { reason, replaces, dueInMs: undefined }
+    const noMajority = whyNoMajority(member.topology!, member.peers.isAlive)
+    const { wait, dueInMs = member.topology!.healAfterMs } = this.#takeOver ?? {}
+    return { reason: noMajority ?? reason, replaces, dueInMs: noMajority || wait ? undefined : dueInMs }
   }
 
   #describeConflict(member: ClusterMember, other: TopologyMember): string {
@@ -131,11 +141,16 @@ export class Registration {
         : [`at ${other.address}, already has the name "${other.name}"`, 'choose another --name']
     const advice = `if its disk is lost, start with --replaces ${other.nodeId} to take its place; if not, ${otherwise}`
     if (!this.#mayTakeOver(member, other)) return withNames(`Another member, ${problem}; ${advice}`, topology)
-    const wait = this.#takeOverWait
+    const wait = this.#takeOver?.wait
     const outlook = wait
       ? `The new node cannot replace it by itself, because ${wait.why}`
       : `The new node replaces it by itself, once it has waited for ${formatDurationMs(topology.healAfterMs)}`
-    return withNames(`Another member, ${problem}. ${outlook}. To skip the wait: ${advice}`, topology)
+    // The cluster would refuse --replaces for the same reason.
+    const remedy =
+      wait?.reason === 'needsForce'
+        ? `Only if its disk is lost for good: sunwise cluster remove ${other.nodeId} --force`
+        : `To skip the wait: ${advice}`
+    return withNames(`Another member, ${problem}. ${outlook}. ${remedy}`, topology)
   }
 
   /** Proposes this node as a member, or as a waiting node if it needs approval. */
@@ -161,7 +176,7 @@ export class Registration {
     if (!this.#mayTakeOver(member, other) || !this.#beginChange()) return
     const apply: TopologyChange = (before) => {
       const { outlooks, changes } = member.healer.decideReplacement(before, other.nodeId, joiner)
-      this.#takeOverWait = outlooks[0]?.wait
+      this.#takeOver = outlooks[0]
       return changeMembers(before, changes)
     }
     if (isRefusal(apply(member.topology!))) this.#nextChangeMs = this.#options.clock.monotonicMs() + retryMs
