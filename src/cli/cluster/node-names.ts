@@ -4,17 +4,23 @@ import type { HttpClient } from '../../client/http-client.ts'
 import { isNodeId } from '../../model/names.ts'
 import { type Row, rowsOf } from '../document.ts'
 
-/** `state` is that of a member, `waiting` for a node that waits to be added, or `evicted`. */
-type Node = { readonly nodeId: string; readonly name?: string; readonly address: string; readonly state: string }
+/** `state` is that of a member, `waiting` for a node that waits to be added, `evicted` or `forgotten`. */
+type Node = { readonly nodeId: string; readonly name?: string; readonly address?: string; readonly state: string }
 
-/** Returns the nodes of `/v1/cluster` that are no members, with the name of their list as the state. */
+/** Returns the nodes of `/v1/cluster` that are no members, each with its state. */
 export function nonMembersOf(cluster: unknown): readonly Row[] {
-  return ['waiting', 'evicted'].flatMap((state) => rowsOf(cluster, state).map((node) => ({ ...node, state })))
+  const listed = ['waiting', 'evicted'].flatMap((state) =>
+    rowsOf(cluster, state).map((node): Row => ({ ...node, state })),
+  )
+  const forgotten = rowsOf(cluster, 'unreplaced').filter(
+    ({ nodeId }) => !listed.some((node) => node['nodeId'] === nodeId),
+  )
+  return [...listed, ...forgotten.map((node) => ({ ...node, state: 'forgotten' }))]
 }
 
 /** Of nodes with the same name or address, leaves out the evicted ones, unless there are no others. */
 function withoutSuperseded(nodes: Node[]): Node[] {
-  const current = nodes.filter(({ state }) => state !== 'evicted')
+  const current = nodes.filter(({ state }) => state !== 'evicted' && state !== 'forgotten')
   return current.length > 0 ? current : nodes
 }
 
@@ -45,7 +51,7 @@ export class NodeNames {
   /**
    * Returns the id of the node with this name, address or start of an id. Of several matches, it
    * takes the only one in the state `preferred`. A whole id needs no match, because the cluster
-   * lists a forgotten node nowhere. @throws SunwiseError `CONFLICT`
+   * may not list a forgotten node. @throws SunwiseError `CONFLICT`
    */
   idOf(word: string, preferred?: 'waiting' | 'leaving' | 'normal'): string {
     let found = this.#nodes.filter(({ nodeId, name }) => name === word || this.nameOf(nodeId) === word)

@@ -30,7 +30,7 @@ import type { EvictionWait, Outlook } from './healing-report.ts'
 export type Silence = {
   /** How long the member has been down, without the time of an outage. */
   readonly downMs: number
-  /** The members of its site when it went down. */
+  /** The intended size of its site when it went down. */
   readonly siteSize: number
 }
 
@@ -178,7 +178,7 @@ function findSiteBlocker(topology: Topology, member: TopologyMember, isDown: IsD
       )
 }
 
-/** Returns how many evicted members a site of this size still lacks. */
+/** Returns how many members a site of this size still lacks, of those that were evicted within a day. */
 function unreplacedIn({ members, evicted }: Topology, site: string, size: number): number {
   const sizes = [...members, ...evicted].flatMap((node) =>
     node.site === site && node.eviction?.wasJoining === false ? node.eviction.siteSize : [],

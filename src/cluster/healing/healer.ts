@@ -23,6 +23,7 @@ import type { ChangeDone, TopologyChange } from '../topology/proposals.ts'
 import { hasMajority } from '../topology/replica-sets.ts'
 import { isRefusal, memberLabel, placedMembers, type Topology } from '../topology/topology.ts'
 import { changeMembers, type NewMember } from '../topology/transitions.ts'
+import { intendedSizeOf } from '../topology/unreplaced-nodes.ts'
 import {
   cachedSiteBlockers,
   decideEvictions,
@@ -122,7 +123,7 @@ export class Healer {
     const silences = down.map((member) => {
       const known = this.#silences.get(member.nodeId)
       if (known === undefined) {
-        const siteSize = placed.filter(({ site, state }) => site === member.site && state === 'normal').length
+        const siteSize = intendedSizeOf(topology, member.site)
         return [member.nodeId, { downMs: 0, siteSize, sinceMs: this.#countedMs }] as const
       }
       const reason = siteBlocker(member)?.reason

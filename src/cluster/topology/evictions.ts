@@ -39,7 +39,8 @@ export function removeFormer(topology: Topology, nodeIds: readonly string[]): To
   const other = nodeIds.find((nodeId) => ['member', 'waiting'].includes(standingOf(topology, nodeId)))
   if (other !== undefined)
     return refusal('MEMBER_EXISTS', `Cannot remove ${other} together with evicted nodes: remove it separately`)
-  return nextOf(topology, withRemoved(topology, nodeIds))
+  const unreplaced = topology.unreplaced.filter(({ nodeId }) => !nodeIds.includes(nodeId))
+  return nextOf(topology, { ...withRemoved(topology, nodeIds), unreplaced })
 }
 
 /** Forgets the evicted nodes whose time to return is over. A node that is back gets the time that it needs. */

@@ -49,7 +49,7 @@ export const nodeShape = v.object({
 export const evictionShape = v.object({
   /** The store time of the eviction. */
   atMs: uint,
-  /** The members of its site when it went down. While the site has fewer, it is not replaced. */
+  /** The intended size of its site when it went down. While the site is smaller, it is not replaced. */
   siteSize: u32,
   wasJoining: flag,
 })
@@ -71,6 +71,8 @@ export const memberShape = v.object({
 
 /** A node that has left after its eviction, and may still return. */
 export const evictedNodeShape = v.object({ ...nodeShape.entries, eviction: evictionShape })
+
+const unreplacedNodeShape = v.object({ nodeId: hexId, site: siteName, name: nodeShape.entries.name })
 
 /** A node that joins when an operator adds it (waiting-nodes.ts). */
 export const waitingNodeShape = v.object({
@@ -144,6 +146,8 @@ export const topologyShape = v.object({
   /** The former members whose data is still accepted, the earliest first (former-members.ts). */
   evicted: list(evictedNodeShape, ClusterLimits.evictedNodesMax),
   removed: list(hexId, ClusterLimits.removedNodesMax),
+  /** The evicted nodes whose place no node has taken, the earliest first (unreplaced-nodes.ts). */
+  unreplaced: list(unreplacedNodeShape, ClusterLimits.evictedNodesMax),
   /** The epoch in which the current moves began, or 0 without moves. All are at the same stage. */
   wave: u32,
   /**

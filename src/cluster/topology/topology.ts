@@ -38,6 +38,7 @@ import type {
   topologyShape,
   waitingNodeShape,
 } from './topology-shapes.ts'
+import { unreplacedAfter } from './unreplaced-nodes.ts'
 
 export type TopologyMember = Infer<typeof memberShape>
 export type WaitingNode = Infer<typeof waitingNodeShape>
@@ -78,7 +79,7 @@ export function memberNamed(members: readonly TopologyMember[], name: string): T
   return members.find((member) => member.name === name && member.state !== 'leaving')
 }
 
-type Nodes = readonly (TopologyMember | WaitingNode | EvictedNode)[]
+type Nodes = readonly (TopologyMember | WaitingNode | EvictedNode | Topology['unreplaced'][number])[]
 
 const isLeaving = (node: Nodes[number]): boolean => 'state' in node && node.state === 'leaving'
 
@@ -209,7 +210,8 @@ export function nextOf(topology: Topology, changed: Partial<Topology>): Topology
   const placed = placedMembers({ members })
   const home = placed.some(({ site }) => site === next.home) ? next.home : placed[0]!.site
   const spans = next.spans && canSpan(placed, next.replicationFactor)
-  return { ...next, ...formerMembersAfter(topology, members), members, home, spans, voters: votersOf(members, home) }
+  const former = { ...formerMembersAfter(topology, members), unreplaced: unreplacedAfter(topology, members) }
+  return { ...next, ...former, members, home, spans, voters: votersOf(members, home) }
 }
 
 /**

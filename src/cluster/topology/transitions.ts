@@ -114,6 +114,7 @@ export function create(creation: Creation): Topology | TopologyRefusal {
     healAfterMs: ClusterLimits.healAfterMsDefault,
     evicted: [],
     removed: [],
+    unreplaced: [],
     wave: 0,
     isPlanDue: false,
     partitions: Array.from({ length: partitions }, () => settledAt(list, epoch)),

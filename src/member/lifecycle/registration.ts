@@ -95,7 +95,9 @@ export class Registration {
     // A node may pass its own name even if no member has it. So the same command works for its
     // first start and for its replacement.
     if (replaces === undefined || isNodeId(replaces) || replaces === name) return undefined
-    this.#hasFoundReplaced ||= [...topology.members, ...topology.evicted].some((node) => node.name === replaces)
+    this.#hasFoundReplaced ||= [...topology.members, ...topology.evicted, ...topology.unreplaced].some(
+      (node) => node.name === replaces,
+    )
     if (this.#hasFoundReplaced) return undefined
     const message = `Cannot replace "${replaces}": the cluster has no member of this name. See "sunwise cluster members"`
     return new SunwiseError('BAD_CONFIG', message)

@@ -286,7 +286,7 @@ function waitingToRemove(topology: Topology, intent: MemberIntent): readonly str
 
 /**
  * Returns the evicted or forgotten nodes to remove. Empty if the intent is about members. An
- * unknown node counts only while it runs, so that a mistyped id is still an error.
+ * unknown node counts only if it runs or is unreplaced, so that a mistyped id is still an error.
  */
 function formerToRemove(
   topology: Topology,
@@ -296,7 +296,8 @@ function formerToRemove(
   if (intent.type !== 'remove' && intent.type !== 'leave') return []
   const isFormer = (nodeId: string): boolean => {
     const standing = standingOf(topology, nodeId)
-    return standing === 'evicted' || (standing === 'unknown' && intent.type === 'remove' && isAlive(nodeId))
+    const exists = isAlive(nodeId) || topology.unreplaced.some((node) => node.nodeId === nodeId)
+    return standing === 'evicted' || (standing === 'unknown' && intent.type === 'remove' && exists)
   }
   return intent.nodeIds.some(isFormer) ? intent.nodeIds : []
 }

@@ -8,6 +8,7 @@ import { ackGroups, acksNeeded, readGroups, scopeOfLevel } from '../../cluster/t
 import { siteLookupOf, siteNamesOf, strongScope } from '../../cluster/topology/sites.ts'
 import type { Topology, TopologyMember } from '../../cluster/topology/topology.ts'
 import type { MemberChange } from '../../cluster/topology/transitions.ts'
+import { awaitingReplacement } from '../../cluster/topology/unreplaced-nodes.ts'
 import { ClusterLimits } from '../../config.ts'
 import { compareNames } from '../../model/names.ts'
 import type { ResolvedBucket } from '../../model/requests.ts'
@@ -52,6 +53,7 @@ export function clusterDocument(
       evictedAtMs: atMs,
       rejoinsUntilMs: atMs + ClusterLimits.rejoinMsMax,
     })),
+    unreplaced: awaitingReplacement(topology),
   }
 }
 

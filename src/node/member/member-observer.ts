@@ -6,6 +6,7 @@ import type { Peer } from '../../cluster/replica/peer-network.ts'
 import type { GatheredReports, NodeReport, RepairBacklog, ReportRequest } from '../../cluster/reports.ts'
 import { quorumsMissing } from '../../cluster/topology/replica-sets.ts'
 import { isReplaced, nodeLabel, type Topology, type TopologyMember } from '../../cluster/topology/topology.ts'
+import { awaitingReplacement } from '../../cluster/topology/unreplaced-nodes.ts'
 import { ClusterLimits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type { MemberSettings } from '../../member/lifecycle/lifecycle-options.ts'
@@ -299,6 +300,7 @@ export class MemberObserver implements MemberView, MemberLoad {
       },
       barred !== undefined && { kind: 'barred', detail: barred.why },
       ...down,
+      ...unreplacedFindings(topology, (nodeId) => member.isAlive(nodeId)),
     ]
     return findings.filter((finding) => finding !== false)
   }
@@ -333,6 +335,19 @@ function downDetailOf(members: Topology['members'], node: TopologyMember, toRepl
   if (isReplaced(members, node)) return 'replaced'
   if (toReplace.includes(node.nodeId)) return 'replacementRefused'
   return node.state === 'leaving' ? 'leaving' : ''
+}
+
+/** Returns a finding for each evicted node that was not replaced. Its detail says whether the node is back. */
+export function unreplacedFindings(topology: Topology, isAlive: (nodeId: string) => boolean): Finding[] {
+  const { members, waiting, evicted, unreplaced } = topology
+  return awaitingReplacement(topology).map(({ nodeId, name = nodeId }) => {
+    // `cluster remove` refuses a name that several nodes have had.
+    const isShared = [members, waiting, evicted, unreplaced].some((nodes) =>
+      nodes.some((other) => other.name === name && other.nodeId !== nodeId),
+    )
+    const isBack = isAlive(nodeId) && evicted.some((node) => node.nodeId === nodeId)
+    return { kind: 'unreplaced', node: isShared ? nodeId : name, detail: isBack ? 'back' : '' }
+  })
 }
 
 /**

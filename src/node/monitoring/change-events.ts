@@ -99,7 +99,7 @@ export function describeChange(change: ClusterChange, topology: Topology): strin
   const { intent } = change
   if (intent.type === 'addSite') return `add --site ${intent.site}`
   if (intent.type === 'removeSite') return `remove --site ${intent.site}${intent.force ? ' --force' : ''}`
-  const nodes = [...topology.members, ...topology.waiting, ...topology.evicted]
+  const nodes = [...topology.members, ...topology.waiting, ...topology.evicted, ...topology.unreplaced]
   const words = [intent.type === 'join' ? 'add' : intent.type]
   for (const nodeId of 'nodeId' in intent ? [intent.nodeId] : (intent.nodeIds ?? []))
     words.push(memberLabel(nodes, nodeId))

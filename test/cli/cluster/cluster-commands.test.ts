@@ -57,6 +57,7 @@ const documents: Documents = {
     movesLeft: 0,
     members: [member, other],
     waiting: [joiner],
+    unreplaced: [],
     evicted: [],
     healAfterMs: 600_000,
     replicationFactor: 3,
@@ -186,16 +187,27 @@ test('cluster heal-after shows and sets the time, and refuses one that is out of
 
 test('cluster remove refuses a name that a member has taken from an evicted node', async () => {
   const evicted = [{ ...joiner, name: other.name }]
-  await using stand = serving({ 'GET /v1/cluster': { members: [member, other], waiting: [], evicted } })
+  await using stand = serving({ 'GET /v1/cluster': { members: [member, other], waiting: [], unreplaced: [], evicted } })
   const { terminal } = await stand.run(['cluster', 'remove', 'db2'])
   assert.match(terminal.errorText, /More than one node matches "db2".*\(normal\).*\(evicted\)/)
   assert.deepEqual(stand.bodies, [])
 })
 
+test('cluster members shows a forgotten node that was not replaced, and cluster remove takes its name', async () => {
+  const unreplaced = [{ nodeId: joiner.nodeId, name: 'db3', site: 'default' }]
+  const cluster = { members: [member], waiting: [], evicted: [], unreplaced, healAfterMs: 0 }
+  await using stand = serving({ 'GET /v1/cluster': cluster })
+  assert.match(await stand.print('cluster', 'members'), /^db3 +\w+ [- ]+(default[- ]+)?forgotten /m)
+  await stand.print('cluster', 'remove', 'db3')
+  assert.deepEqual(stand.bodies, [`/v1/cluster/remove {"nodeIds":["${joiner.nodeId}"],"force":false,"mode":"now"}`])
+})
+
 test('cluster members shows evictions, and cluster remove takes the name of an evicted node', async () => {
   const members = [member, { ...other, state: 'leaving', evictedAtMs: 1 }]
   const evicted = [{ ...joiner, rejoinsUntilMs: Date.parse('2030-05-07T12:00:00Z') }]
-  await using stand = serving({ 'GET /v1/cluster': { members, waiting: [], evicted, healAfterMs: 3_600_000 } })
+  await using stand = serving({
+    'GET /v1/cluster': { members, waiting: [], unreplaced: [], evicted, healAfterMs: 3_600_000 },
+  })
   const text = await stand.print('cluster', 'members')
   assert.match(text, /^db2 .* evicting +down .*\ndb3 .* evicted +- +no +0\n/m)
   assert.match(text, /\nheal-after 1h\ndb3 was evicted, and may return until 2030-05-07T12:00:00Z\n$/)
@@ -246,7 +258,7 @@ test('cluster adds and removes a site, and shows and moves the home', async () =
     { ...other, site: 'west' },
   ]
   await using stand = serving({
-    'GET /v1/cluster': { members, waiting: [], evicted: [], healAfterMs: 0, home: 'east', spans: true },
+    'GET /v1/cluster': { members, waiting: [], unreplaced: [], evicted: [], healAfterMs: 0, home: 'east', spans: true },
   })
   assert.match(await stand.print('cluster', 'members'), /address +site +zone.*\n.* east .*\ndb2 .* west /)
   assert.equal(await stand.print('cluster', 'home'), 'east (spanning all sites)\n')

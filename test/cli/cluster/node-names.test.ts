@@ -7,6 +7,7 @@ test('NodeNames: a node and its replacement may share a name, and a command take
   const names = new NodeNames({
     members: [{ nodeId: old, name: 'db3', address: 'h:1', state: 'normal' }],
     waiting: [{ nodeId: next, name: 'db3', address: 'h:1', replaces: old }],
+    unreplaced: [],
     evicted: [],
   })
   assert.deepEqual([old, next].map(names.nameOf), ['db3(aaaaaa)', 'db3(bbbbbb)'])
@@ -20,6 +21,7 @@ test('NodeNames: an evicted node keeps its name until a member takes it, and a w
   const names = new NodeNames({
     members: [{ nodeId: member, name: 'db3', address: 'h:3', state: 'normal' }],
     waiting: [],
+    unreplaced: [],
     evicted: [
       { nodeId: superseded, name: 'db3', address: 'h:3' },
       { nodeId: evicted, name: 'db4', address: 'h:4' },

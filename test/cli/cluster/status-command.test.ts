@@ -177,7 +177,7 @@ test('repair fails and names the node if a node refuses data, or missed the star
   await using missed = new FakeServer({
     'GET /v1/status': well,
     'POST /v1/repair': { epoch: 7, silent: ['bb'] },
-    'GET /v1/cluster': { members: [{ nodeId: 'bb', name: 'db2' }], waiting: [], evicted: [] },
+    'GET /v1/cluster': { members: [{ nodeId: 'bb', name: 'db2' }], waiting: [], evicted: [], unreplaced: [] },
   })
   for (const [server, cause] of [
     [stalled, 'the disk is full on db1'],

@@ -97,9 +97,10 @@ export function goldenTopology(): Topology {
   ] as const
   const tokens = [{ id: '0102030405060708', user: 'app', description: 'd', createdAtMs: 5, hash: 't' }]
   const eviction = { atMs: 7, siteSize: 3, wasJoining: false }
+  const unreplaced = [{ nodeId: idOf(3), site: 'default', name: 'db3' }]
   const evicted = [{ ...memberOf(3), weight: 1, site: 'default', zone: '', acceptor: undefined, eviction }]
   return given(
-    putBucket({ ...moving, members, waiting, evicted, removed: [idOf(4)], users, tokens }, 'x', {
+    putBucket({ ...moving, members, waiting, evicted, removed: [idOf(4)], unreplaced, users, tokens }, 'x', {
       w: 1,
       conflict: 'lww',
       durability: 'os',

@@ -3,9 +3,9 @@ import { test } from 'node:test'
 import { withNames } from '../../../src/cluster/topology/member-names.ts'
 import type { Topology } from '../../../src/cluster/topology/topology.ts'
 import { changeMembers } from '../../../src/cluster/topology/transitions.ts'
-import { downFindings } from '../../../src/node/member/member-observer.ts'
+import { downFindings, unreplacedFindings } from '../../../src/node/member/member-observer.ts'
 import { problemOf } from '../../../src/node/monitoring/status/problems.ts'
-import { clusterOf, idOf, memberOf } from '../../cluster/topology/topology-fixture.ts'
+import { clusterOf, given, idOf, memberOf, settled } from '../../cluster/topology/topology-fixture.ts'
 import { clusterIn } from './site-fixture.ts'
 
 test('The status stops suggesting the removal of a lost node once its replacement has begun', () => {
@@ -17,6 +17,18 @@ test('The status stops suggesting the removal of a lost node once its replacemen
   assert.match(adviceIn(before), /sunwise cluster remove/)
   const after = changeMembers(before, [{ type: 'replace', leaver: idOf(1), isDown: true, joiner: memberOf(5) }])
   assert.match(adviceIn(after as Topology), /^The replacement has begun/)
+})
+
+test('The advice for an unreplaced node selects only that node, and asks for nothing once it is back', () => {
+  const named = (topology: Topology, node: number): Topology =>
+    given(changeMembers(topology, [{ type: 'adjust', nodeId: idOf(node), name: 'db' }]))
+  const adviceIn = (topology: Topology, isAlive = false): string =>
+    problemOf({ ...unreplacedFindings(topology, () => isAlive)[0]!, sinceMs: 0 }).advice
+  const eviction = { atMs: 1, siteSize: 4, wasJoining: false }
+  const evicted = settled(given(changeMembers(named(clusterOf(4), 3), [{ type: 'leave', nodeId: idOf(3), eviction }])))
+  assert.match(adviceIn(evicted), /sunwise cluster remove db$/)
+  assert.match(adviceIn(named(evicted, 0)), new RegExp(`sunwise cluster remove ${idOf(3)}$`))
+  assert.match(adviceIn(evicted, true), /joins by itself/)
 })
 
 test('Neither a finding nor a command about a lost member names the node that has taken its name', () => {

@@ -57,7 +57,15 @@ test('A killed node is announced, evicted, and rejoins when it starts again (nig
   // The second command changes nothing, and succeeds too.
   for (let count = 0; count < 2; count++) await run('cluster heal-after 10s')
   assert.equal(await run('cluster heal-after'), '10s\n')
-  await untilWell(3)
+  const untilUnreplaced = () =>
+    until(
+      'the status warns that db4 was not replaced',
+      async () =>
+        /UTC, db4 is evicted and not replaced\..*: sunwise cluster remove db4\.$/.test((await status()).summary),
+      waiting,
+    )
+  await untilUnreplaced()
+  assert.match(await textAt(db1, '/metrics'), /^sunwise_unreplaced_nodes 1$/m)
   assert.match(await run('cluster members'), /^db4 was evicted, and may return until /m)
   assert.match(await run('cluster remove db4 --dry-run'), /^risk: .*bring back deleted values/)
 
@@ -68,4 +76,10 @@ test('A killed node is announced, evicted, and rejoins when it starts again (nig
   assert.match(again.stderr, /node\.evicted: /)
   assert.doesNotMatch(await run('cluster members'), /was evicted/)
   assert.equal(await run('get greeting --r all'), 'hello')
+
+  await again.kill()
+  await untilUnreplaced()
+  await run('cluster remove db4 --yes')
+  await untilWell(3)
+  assert.match(await textAt(db1, '/metrics'), /^sunwise_unreplaced_nodes 0$/m)
 })

@@ -50,6 +50,7 @@ export function topologyOf(
     healAfterMs: 0,
     evicted: [],
     removed: [],
+    unreplaced: [],
     wave: 0,
     isPlanDue: false,
     partitions: Array.from({ length: Limits.partitions }, (_, partition) => {

@@ -2,10 +2,12 @@
 import { partitionsLackingCopy } from '../../../cluster/healing/decision.ts'
 import { type WaitReason, waitReasons } from '../../../cluster/healing/healing-report.ts'
 import { memberOperand } from '../../../cluster/topology/topology.ts'
+import { awaitingReplacement } from '../../../cluster/topology/unreplaced-nodes.ts'
 import type { ClusterMember } from '../../../member/member.ts'
 
 export type HealingFigures = {
   readonly lackingCopy: number
+  readonly unreplaced: number
   /** The members that will be evicted. Empty unless this node decides that. */
   readonly due: readonly { readonly name: string; readonly dueInMs: number }[]
   /** For each reason, the number of members whose eviction waits. */
@@ -18,6 +20,7 @@ export function healingFiguresOf(member: ClusterMember): HealingFigures {
   const outlooks = member.healer.outlooks ?? []
   return {
     lackingCopy: partitionsLackingCopy(topology, (nodeId) => member.isAlive(nodeId)),
+    unreplaced: awaitingReplacement(topology).length,
     due: outlooks
       .filter(({ wait }) => wait === undefined)
       .map(({ nodeId, dueInMs }) => ({ name: memberOperand(topology.members, nodeId), dueInMs })),

@@ -382,6 +382,11 @@ export const metricTable = {
       'Partitions with a replica on an unreachable member',
       ({ lackingCopy }) => lackingCopy,
     ),
+    healing(
+      'sunwise_unreplaced_nodes',
+      'Evicted nodes that no node has replaced, and that no operator has removed',
+      ({ unreplaced }) => unreplaced,
+    ),
     dueEviction(
       'sunwise_eviction_due_seconds',
       'Time until a member is evicted. Only on the node that decides',

@@ -205,6 +205,14 @@ const wordings = {
     message: ({ detail }) => detail,
     advice: 'The work continues by itself once the cause is gone. The logs of the nodes say more',
   },
+  unreplaced: {
+    severity: 'warning',
+    message: ({ who, are }) => `${who} ${are} evicted and not replaced`,
+    advice: (node, detail) =>
+      detail === 'back'
+        ? 'An evicted node that is running again joins by itself, once it has handed over its writes'
+        : `Add a node in the same site, or the cluster may not heal after the next failure. To accept the smaller size: sunwise cluster remove ${node}`,
+  },
   requestsFail: {
     severity: 'warning',
     message: ({ who, detail }) => `some requests to ${who} fail${detail === '' ? '' : ` with ${detail}`}`,

@@ -86,6 +86,7 @@ const harmless: readonly ProblemKind[] = [
   'certificateExpires',
   'memoryLow',
   'partitionLarge',
+  'unreplaced',
 ]
 /** The problems that show as the state of their node. */
 const conditions: Partial<Record<ProblemKind, string>> = {

@@ -118,6 +118,7 @@ const unwarned: readonly ProblemKind[] = [
   'evicted',
   'forgotten',
   'down',
+  'unreplaced',
   'handshakeRefused',
   'requestsFail',
 ]

@@ -44,6 +44,7 @@ const cluster = named(
       members: { type: 'array', items: node },
       waiting: objects,
       evicted: listOf(evictedNode),
+      unreplaced: listOf(object({ nodeId: text, name: text, site: text })),
     },
     ['clusterId', 'epoch', 'nodeId', 'isAtRest', 'voters', 'members'],
   ),

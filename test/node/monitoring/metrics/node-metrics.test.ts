@@ -62,6 +62,7 @@ test('Metrics: every node counts the partitions that lack a copy, and the one th
   const rows = allMetrics.filter(({ name }) => /evict|lacking/.test(name))
   const topology = {
     members: ['a', 'b', 'c'].map((nodeId) => ({ nodeId, name: `db-${nodeId}`, state: 'normal' })),
+    unreplaced: [],
     partitions: partitionsOn(['a'], ['a', 'b'], ['b', 'c']),
   }
   const nonZeroWith = (outlooks: readonly Outlook[] | undefined): [string, number][] => {

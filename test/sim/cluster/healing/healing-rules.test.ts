@@ -67,6 +67,21 @@ for (const stage of ['during', 'after'] as const) {
   })
 }
 
+for (const ending of ['a node joins', 'an operator removes it'] as const) {
+  test(`Healing: a forgotten node counts as unreplaced until ${ending} (slow)`, () => {
+    using _ = lowerLimits({ rejoinMsMax: 1000 })
+    using cluster = new UnattendedCluster('unreplaced')
+    const [first, , , node] = cluster.begin(plain(4)) as Four
+    cluster.stop(node)
+    cluster.until('it is forgotten', () => cluster.standingOf(node) === 'unknown')
+    cluster.pass(1000)
+    assert.deepEqual(cluster.topology!.unreplaced, [{ nodeId: node.nodeId, name: node.wanted.name, site: 'default' }])
+    if (ending === 'a node joins') cluster.launch()
+    else assert.ifError(cluster.wait(first.change({ type: 'remove', nodeIds: [node.nodeId], force: false })).error)
+    cluster.until('no node is lacking', () => cluster.topology!.unreplaced.length === 0)
+  })
+}
+
 test('Healing: a forgotten node hands over its writes only at the command that it advises (slow)', () => {
   using _ = lowerLimits({ rejoinMsMax: 1000 })
   using cluster = new UnattendedCluster('forgotten')
@@ -74,7 +89,8 @@ test('Healing: a forgotten node hands over its writes only at the command that i
   cluster.stop(node)
   cluster.until('it is forgotten', () => cluster.standingOf(node) === 'unknown')
   const remove = { type: 'remove', nodeIds: [node.nodeId], force: false } as const
-  assert.match(cluster.wait(first.change(remove)).error!.message, /it is not a member/, 'It may be a mistyped id')
+  const mistyped = { ...remove, nodeIds: ['f'.repeat(16)] }
+  assert.match(cluster.wait(first.change(mistyped)).error!.message, /it is not a member/)
   cluster.resume(node)
   cluster.until('it waits', () => node.state === 'forgotten')
   cluster.pass(10_000)

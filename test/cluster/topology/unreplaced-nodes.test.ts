@@ -1,0 +1,74 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { cancelEviction, forgetEvicted, rejoin, removeFormer } from '../../../src/cluster/topology/evictions.ts'
+import { standingOf } from '../../../src/cluster/topology/former-members.ts'
+import type { Topology } from '../../../src/cluster/topology/topology.ts'
+import { changeMembers, forceRemove, type MemberChange } from '../../../src/cluster/topology/transitions.ts'
+import { awaitingReplacement, intendedSizeOf } from '../../../src/cluster/topology/unreplaced-nodes.ts'
+import { lowerLimits } from '../../support/limits.ts'
+import { clusterOf, given, idOf, joinOf, memberOf, settled } from './topology-fixture.ts'
+
+const begin = (topology: Topology, ...changes: MemberChange[]): Topology => given(changeMembers(topology, changes))
+const change = (topology: Topology, ...changes: MemberChange[]): Topology => settled(begin(topology, ...changes))
+const leaveOf = (node: number) => ({ type: 'leave', nodeId: idOf(node), isDown: true }) as const
+const evictionOf = (node: number, siteSize: number, wasJoining = false) => ({
+  ...leaveOf(node),
+  eviction: { atMs: 1, siteSize, wasJoining },
+})
+const twoOfSixEvicted = (): Topology => change(clusterOf(6), evictionOf(4, 6), evictionOf(5, 6))
+
+function assertLacks(topology: Topology, ...nodes: number[]): void {
+  assert.deepEqual(
+    awaitingReplacement(topology).map(({ nodeId }) => nodeId),
+    nodes.map((node) => idOf(node)),
+  )
+}
+
+test('Unreplaced nodes: a node is listed after its rebuild, also once it is forgotten, until it is removed', () => {
+  const rebuilding = begin(clusterOf(4), evictionOf(3, 4))
+  assertLacks(rebuilding)
+  const forgotten = given(forgetEvicted(settled(rebuilding), Infinity, () => false))
+  assert.equal(standingOf(forgotten, idOf(3)), 'unknown')
+  for (const topology of [settled(rebuilding), forgotten]) {
+    assertLacks(topology, 3)
+    assertLacks(given(removeFormer(topology, [idOf(3)])))
+  }
+  for (const ended of [
+    begin(rebuilding, leaveOf(3)),
+    forceRemove(rebuilding, idOf(3)),
+    cancelEviction(rebuilding, idOf(3)),
+  ])
+    assert.deepEqual(given(ended).unreplaced, [])
+})
+
+test('Unreplaced nodes: each node that joins takes one place, unless it dies halfway', () => {
+  const joining = begin(twoOfSixEvicted(), joinOf(6))
+  assertLacks(joining, 5)
+  assertLacks(settled(joining), 5)
+  assertLacks(change(joining, evictionOf(6, 6, true)), 4, 5)
+  assertLacks(settled(given(rejoin(twoOfSixEvicted(), memberOf(5)))), 4)
+})
+
+test('Unreplaced nodes: a node that joined before the eviction counts, but only once', () => {
+  assertLacks(change(change(clusterOf(3), joinOf(3)), evictionOf(2, 3)))
+  const short = change(clusterOf(5), evictionOf(4, 5))
+  assertLacks(change(change(short, joinOf(5)), evictionOf(3, intendedSizeOf(short, 'default'))), 3)
+})
+
+test('Unreplaced nodes: the replacement of another member takes no place', () => {
+  const replace = { type: 'replace', leaver: idOf(3), isDown: true, joiner: memberOf(6) } as const
+  assertLacks(change(twoOfSixEvicted(), replace), 4, 5)
+  assertLacks(change(twoOfSixEvicted(), { ...replace, eviction: evictionOf(3, 6).eviction }), 4, 5)
+})
+
+test('Unreplaced nodes: only a node of the same site counts, and a removed site lacks none', () => {
+  const west = [3, 4, 5, 6].map((node) => ({ ...joinOf(node), site: 'west' }))
+  const short = change(change(clusterOf(3), ...west), evictionOf(6, 4))
+  assertLacks(change(short, joinOf(7)), 6)
+  assertLacks(change(short, ...[3, 4, 5].map((node) => ({ ...leaveOf(node), isDown: false }))))
+})
+
+test('Unreplaced nodes: the list is bounded', () => {
+  using _ = lowerLimits({ evictedNodesMax: 1 })
+  assertLacks(twoOfSixEvicted(), 5)
+})
