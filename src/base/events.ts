@@ -65,12 +65,15 @@ const forAdmins: Traits = { isForAdmins: true }
 
 /** The events `healing.due` and `healing.waits` follow, from the node that decides. */
 const evictionNotice = 'If it stays down, the cluster evicts it and rebuilds its replicas, or says why it waits'
+const seeStatus = 'To see whether you need to act: sunwise status'
 
-function downAdvice({ member, isLeaving, isEvicted }: Member & { isLeaving?: boolean; isEvicted?: boolean }): string {
-  if (isEvicted) return 'It is evicted, and the other members rebuild its replicas'
-  const check = 'Start it, or check the network'
-  if (isLeaving) return `${check}. If it is lost for good: sunwise cluster remove ${member} --force`
-  return `${evictionNotice}. ${check}. To remove it at once and for good: sunwise cluster remove ${member}`
+/**
+ * Advises no removal, because the right command changes with each further node that fails, and a
+ * line of the log is read later.
+ */
+function downAdvice({ isLeaving, isEvicted }: { isLeaving?: boolean; isEvicted?: boolean }): string {
+  if (!isLeaving) return `${evictionNotice}. ${seeStatus}`
+  return `It is ${isEvicted ? 'evicted' : 'leaving'}, and the other members rebuild its replicas. ${seeStatus}`
 }
 
 type None = Record<string, never>
@@ -238,8 +241,7 @@ export const EventTable = {
     (f: Member & { address: string; unreachableSite?: string; isLeaving?: boolean; isEvicted?: boolean }) =>
       f.unreachableSite === undefined
         ? `${f.member} is down: it does not respond at ${f.address}. ${downAdvice(f)}`
-        : `${f.member} is down: no node of its site "${f.unreachableSite}" responds. Check the network and the nodes. ` +
-          `Only if the site is lost for good: sunwise cluster remove --site ${f.unreachableSite} --force`,
+        : `${f.member} is down: no node of its site "${f.unreachableSite}" responds. ${seeStatus}`,
   ),
   'member.stopped': warn(
     'a member announced its stop',

@@ -134,14 +134,26 @@ type NodeFacts = NodeFigures & {
 
 export const healingStates = ['due', 'waits', 'rebuilding'] as const
 
+/** Why a member loses its partitions. `removal` also stands for a leave that the member did not finish. */
+export const healingChanges = ['eviction', 'replacement', 'removal'] as const
+export type HealingChange = (typeof healingChanges)[number]
+
 /** What the cluster does about a member that is down. The advice of its problem says the same in words. */
 export type NodeHealing =
-  /** The member is evicted in `dueInMs`, unless it returns. */
-  | { readonly state: 'due'; readonly dueInMs: number }
+  /** The member is evicted or replaced in `dueInMs`, unless it returns. `afterJoin`: a join must end first. */
+  | {
+      readonly state: 'due'
+      readonly change: Exclude<HealingChange, 'removal'>
+      readonly dueInMs: number
+      readonly afterJoin?: true
+    }
   /** Its eviction waits. docs/operations/healing.md lists the reasons. `why` is a clause. */
   | { readonly state: 'waits'; readonly reason: string; readonly why: string; readonly advice: string }
-  /** It was evicted, and the others rebuild its replicas. `blocked` names the nodes that this waits for. */
-  | { readonly state: 'rebuilding'; readonly blocked?: string | undefined }
+  /** The others rebuild its replicas. `blocked` names the nodes that this waits for, and what to do. */
+  | { readonly state: 'rebuilding'; readonly change: HealingChange; readonly blocked?: string | undefined }
+
+/** Ends the first part of a summary if every problem ends by itself. */
+export const noActionNeeded = 'You need not do anything.'
 
 /** The facts are missing if the node has not responded since the serving node started. */
 export type NodeStatus = Partial<NodeFacts> & {

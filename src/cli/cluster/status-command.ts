@@ -2,7 +2,14 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { SunwiseError } from '../../base/errors.ts'
 import type { HttpClient } from '../../client/http-client.ts'
-import { buildOf, type ClusterStatus, type NodeStatus, type SiteStatus, type Task } from '../../cluster/status.ts'
+import {
+  buildOf,
+  type ClusterStatus,
+  type NodeStatus,
+  noActionNeeded,
+  type SiteStatus,
+  type Task,
+} from '../../cluster/status.ts'
 import { type CommandContext, clientOf, durationOption, onSignal } from '../command-context.ts'
 import { readStatus, show } from '../document.ts'
 import { type ExitCode, exitCodes, reportFailure } from '../failure.ts'
@@ -125,8 +132,8 @@ function statusText(
       nodes.map((node) => [node.name, ...ifSites(node.site), stateOf(node), timeOf(node), ...factsOf(node)]),
     ),
     `cluster version ${clusterVersion}\n${nodes.map(degradedText).join('')}`,
-    // A single problem needs no list, because the summary describes it.
-    (problems.length > 1 ? problems : [])
+    // The summary describes a single problem, and problems that all end by themselves.
+    (problems.length > 1 && !summary.includes(noActionNeeded) ? problems : [])
       .map(({ severity, message, sinceMs, advice }) => `${severity} for ${ago(sinceMs)}: ${message}\n  ${advice}\n`)
       .join(''),
     tasks.map(taskText).join(''),
@@ -151,7 +158,7 @@ function degradedText({ name, degradedReads = 0, degradedWrites = 0 }: NodeStatu
 
 function stateOf({ state, liveness, condition, healing }: NodeStatus): string {
   const text = condition?.text ?? liveness
-  if (healing?.state === 'rebuilding') return `evicting, ${text}`
+  if (healing?.state === 'rebuilding' && healing.change === 'eviction') return `evicting, ${text}`
   if (state === 'normal' || state === 'standalone') return text
   return text === 'up' ? state : `${state}, ${text}`
 }

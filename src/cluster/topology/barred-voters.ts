@@ -43,7 +43,7 @@ export function barredVotersOf(
   const remedy =
     down.length === 0
       ? `They regain their votes within seconds. If they do not, ${recover}`
-      : `Start ${namesOf(down)}, or ${canRecover ? recover : 'remove lost nodes with "sunwise cluster remove NODE --force"'}`
+      : `Start ${namesOf(down)}, or ${canRecover ? recover : 'remove the nodes that are lost for good'}`
   return { voters: barred, down, canRecover, why: `Cannot change the cluster: ${cause}. ${remedy}` }
 }
 

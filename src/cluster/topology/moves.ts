@@ -244,7 +244,7 @@ export function blockedMovesOf(
   const [are, them] = nodes.length === 1 ? ['is', 'it'] : ['are', 'them']
   const why = isSiteDown
     ? `${what} the site "${site}" is unreachable; this change needs it, so check the link and its nodes`
-    : `${what} ${nodes.join(' and ')} ${are} down; start ${them}, or remove a node that will not come back: sunwise cluster remove NODE --force`
+    : `${what} ${nodes.join(' and ')} ${are} down; start ${them}, or see "sunwise status" for how to remove ${them}`
   return { partitions: missing.length, nodes, why }
 }
 

@@ -43,9 +43,12 @@ export function HealingNote({ node: { healing } }: { node: Pick<NodeStatus, 'hea
   if (healing === undefined) return null
   return (
     <small class="muted figures" title={healing.state === 'waits' ? `Because ${healing.why}` : undefined}>
-      {healing.state === 'due' && `eviction in ${formatDuration(healing.dueInMs)}`}
+      {healing.state === 'due' &&
+        `${healing.change} ${healing.afterJoin ? 'after the join' : `in ${formatDuration(healing.dueInMs)}`}`}
       {healing.state === 'waits' && 'eviction waits'}
-      {healing.state === 'rebuilding' && 'being evicted'}
+      {healing.state === 'rebuilding' && rebuildingTexts[healing.change]}
     </small>
   )
 }
+
+const rebuildingTexts = { eviction: 'being evicted', replacement: 'being replaced', removal: 'being removed' } as const

@@ -2,6 +2,7 @@
 
 import type { MemberIntent } from '../../cluster/admin-requests.ts'
 import { hasMajority, readGroups } from '../../cluster/topology/replica-sets.ts'
+import { forceFlagsOf } from '../../cluster/topology/silent-voters.ts'
 import { siteLookupOf, siteNamesOf, strongScope } from '../../cluster/topology/sites.ts'
 import {
   hasSite,
@@ -48,7 +49,7 @@ export function homeRefusalOf(
   if (partitions.some(canMove)) return undefined
   const where = topology.spans ? 'all sites' : `their home "${home}"`
   const why = `the strong buckets need a majority of their replicas in ${where} to move, and have none`
-  const advice = `If a site is lost for good, its removal moves the home: sunwise cluster remove --site ${topology.spans ? 'SITE' : home} --force`
+  const advice = `If a site is lost for good, its removal moves the home: sunwise cluster remove --site ${topology.spans ? 'SITE' : home} ${forceFlagsOf(topology, isAlive)}`
   return refusal('FORCE_NEEDED', `${cannot}: ${why}. Check the network and the nodes. ${advice}`)
 }
 

@@ -1,25 +1,38 @@
 /** Describes for the status what the cluster does about a member that is down, and about one that returns. */
 import type { Outlook } from '../../cluster/healing/healing-report.ts'
+import type { Reachability } from '../../cluster/membership/reachability.ts'
 import type { GatheredReports } from '../../cluster/reports.ts'
-import type { NodeHealing } from '../../cluster/status.ts'
+import type { HealingChange, NodeHealing } from '../../cluster/status.ts'
 import { withNames } from '../../cluster/topology/member-names.ts'
-import { blockedMovesOf, missingOf, unsettledOf } from '../../cluster/topology/moves.ts'
-import { hasMajority } from '../../cluster/topology/replica-sets.ts'
+import { missingOf, unsettledOf } from '../../cluster/topology/moves.ts'
+import { hasMajority, quorumsMissing, replicasOf } from '../../cluster/topology/replica-sets.ts'
+import { forceFlagsOf } from '../../cluster/topology/silent-voters.ts'
 import { siteLookupOf } from '../../cluster/topology/sites.ts'
-import type { Topology, TopologyMember } from '../../cluster/topology/topology.ts'
+import {
+  isRefusal,
+  isReplaced,
+  nextOf,
+  placedMembers,
+  type Topology,
+  type TopologyMember,
+} from '../../cluster/topology/topology.ts'
+import { membersAfter } from '../../cluster/topology/transitions.ts'
 import type { MemberLifecycle } from '../../member/lifecycle/member-lifecycle.ts'
+import { listOf } from '../monitoring/status/problems.ts'
 
 /** See cluster/topology/former-members.ts. */
 export type Departure = 'removed' | 'evicted' | 'forgotten'
 
 type IsAlive = (nodeId: string) => boolean
 
-const noMajority: NodeHealing = {
-  state: 'waits',
+const noMajority = {
   reason: 'noMajority',
   why: 'no majority of the voters responds',
   advice: 'Start the missing nodes, or check the network',
 }
+
+/** The reasons to wait that a removal does not cure: the member still runs, or its data does not fit. */
+const incurable: readonly string[] = ['stillReached', 'diskSpace', 'memory']
 
 /**
  * Returns the outlook of a member that sent no report. Undefined if the node that decides still
@@ -27,21 +40,77 @@ const noMajority: NodeHealing = {
  */
 export function healingOf(
   topology: Topology,
-  { nodeId, state, eviction }: TopologyMember,
+  member: TopologyMember,
   reports: GatheredReports,
-  isAlive: IsAlive,
+  reachability: Pick<Reachability, 'isAlive' | 'isSuspect'>,
 ): NodeHealing | undefined {
   // A busy node may miss one report. That is no reason to advise a forced removal.
-  const responds: IsAlive = (each) => reports.has(each) || isAlive(each)
-  if (eviction !== undefined) return { state: 'rebuilding', blocked: whyBlocked(topology, nodeId, responds) }
-  if (state === 'leaving') return undefined
+  const responds: IsAlive = (each) => reports.has(each) || reachability.isAlive(each)
+  // Nor is a missed probe, so the advice waits until gossip has decided about each member.
+  const withRemoval = (advice: string): string =>
+    responds(member.nodeId) || topology.members.some(({ nodeId }) => reachability.isSuspect(nodeId))
+      ? advice
+      : `${advice}. ${removalAdvice(topology, member, responds)}`
+  const { nodeId, state } = member
+  if (state === 'leaving') {
+    const blocked = whyBlocked(topology, member, responds, withRemoval)
+    return { state: 'rebuilding', change: changeOf(topology, member), blocked: blocked && withNames(blocked, topology) }
+  }
+  const waits = ({ reason, why, advice }: typeof noMajority): NodeHealing => {
+    const remedy = incurable.includes(reason) ? advice : withRemoval(advice)
+    return { state: 'waits', reason, why: withNames(why, topology), advice: withNames(remedy, topology) }
+  }
   const outlooks = outlooksIn(topology, reports)
-  if (outlooks === undefined)
-    return topology.healAfterMs === 0 || hasMajority(topology.voters, responds) ? undefined : noMajority
-  const outlook = outlooks.find((each) => each.nodeId === nodeId)
-  if (outlook?.wait === undefined) return outlook && { state: 'due', dueInMs: outlook.dueInMs }
-  const { reason, why, advice } = outlook.wait
-  return { state: 'waits', reason, why: withNames(why, topology), advice: withNames(advice, topology) }
+  if (outlooks === undefined && !hasMajority(topology.voters, responds)) return waits(noMajority)
+  const outlook = outlooks?.find((each) => each.nodeId === nodeId)
+  const evictionMs = outlook !== undefined && outlook.wait === undefined ? outlook.dueInMs : undefined
+  const replacementMs = [...reports.values()].find(({ refusedJoin }) => refusedJoin?.replaces === nodeId)?.refusedJoin
+    ?.dueInMs
+  // If the eviction comes first, the waiting node joins at that time.
+  if (replacementMs !== undefined)
+    return { state: 'due', change: 'replacement', dueInMs: Math.min(replacementMs, evictionMs ?? replacementMs) }
+  if (outlook?.wait === undefined) return outlook && { state: 'due', change: 'eviction', dueInMs: outlook.dueInMs }
+  const isJoinEnough = outlook.wait.reason === 'tooFewNodes' && hasEnoughAfterJoins(topology, member, responds)
+  return isJoinEnough
+    ? { state: 'due', change: 'eviction', dueInMs: outlook.dueInMs, afterJoin: true }
+    : waits(outlook.wait)
+}
+
+function changeOf({ members }: Topology, member: TopologyMember): HealingChange {
+  if (isReplaced(members, member)) return 'replacement'
+  return member.eviction === undefined ? 'removal' : 'eviction'
+}
+
+/** Returns whether a member can be evicted once the nodes that are joining its site have joined. */
+function hasEnoughAfterJoins(topology: Topology, member: TopologyMember, isAlive: IsAlive): boolean {
+  const up = placedMembers(topology).filter(({ nodeId, site }) => site === member.site && isAlive(nodeId))
+  return up.length >= topology.replicationFactor && isRemovable(topology, member, isAlive)
+}
+
+/** Returns whether the cluster would accept the removal of a member without force, and could finish it. */
+function isRemovable(topology: Topology, { nodeId, site }: TopologyMember, isAlive: IsAlive): boolean {
+  if (!hasMajority(topology.voters, isAlive)) return false
+  const isHeld = (partition: number): boolean => replicasOf(topology.partitions[partition]!, 'write').includes(nodeId)
+  if (quorumsMissing(topology, isAlive, site).some(isHeld)) return false
+  const members = membersAfter(topology, [{ type: 'leave', nodeId, isDown: true }])
+  return !isRefusal(members) && hasMajority(nextOf(topology, { members }).voters, isAlive)
+}
+
+/**
+ * Advises the mildest removal that works. Say db1 and db2 of three members are down. The removal of
+ * db1 alone would be refused, and with force it would leave a cluster that still has no majority.
+ * So a forced removal names all members of the site that are down, and the voters that it needs.
+ */
+function removalAdvice(topology: Topology, member: TopologyMember, isAlive: IsAlive): string {
+  if (isRemovable(topology, member, isAlive))
+    return `Only if a node is lost for good: sunwise cluster remove ${member.nodeId}`
+  const voters = hasMajority(topology.voters, isAlive) ? [] : topology.voters
+  const lost = topology.members.flatMap(({ nodeId, site }) =>
+    !isAlive(nodeId) && (site === member.site || voters.includes(nodeId)) ? nodeId : [],
+  )
+  const are = lost.length === 1 ? 'is' : 'are'
+  const operands = `${lost.join(' ')} ${forceFlagsOf(topology, isAlive)}`
+  return `Only if ${listOf(lost)} ${are} lost for good, and not just unreachable from here: sunwise cluster remove ${operands}`
 }
 
 /** Returns the outlooks of the first voter that has any, because two may decide while a link is broken. */
@@ -50,12 +119,24 @@ function outlooksIn({ voters }: Topology, reports: GatheredReports): readonly Ou
 }
 
 /** Says which nodes the moves need, if some partition cannot move away from this member. */
-function whyBlocked(topology: Topology, nodeId: string, isAlive: IsAlive): string | undefined {
+function whyBlocked(
+  topology: Topology,
+  member: TopologyMember,
+  isAlive: IsAlive,
+  withRemoval: (advice: string) => string,
+): string | undefined {
+  if (!hasMajority(topology.voters, isAlive)) return withRemoval(`${noMajority.why}. ${noMajority.advice}`)
   const siteOf = siteLookupOf(topology)
-  const isBlocked = unsettledOf(topology).some(
-    (partition) => partition.old.includes(nodeId) && missingOf(partition, isAlive, siteOf).length > 0,
-  )
-  return isBlocked ? withNames(blockedMovesOf(topology, isAlive)!.why, topology) : undefined
+  const missing = unsettledOf(topology)
+    .filter(({ old }) => old.includes(member.nodeId))
+    .map((partition) => missingOf(partition, isAlive, siteOf))
+    .filter((nodes) => nodes.length > 0)
+  if (missing.length === 0) return undefined
+  const nodes = [...new Set(missing.flat())].sort()
+  const [are, them] = nodes.length === 1 ? ['is', 'it'] : ['are', 'them']
+  const why = `${missing.length} of its partitions cannot move while ${listOf(nodes)} ${are} down. Start ${them}`
+  // If only receivers are missing, no data is at stake, and their own problems say what to do.
+  return nodes.includes(member.nodeId) ? withRemoval(why) : why
 }
 
 /** Returns why a node that was a member no longer is. */

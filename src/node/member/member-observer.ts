@@ -5,7 +5,8 @@ import type { LoadScope } from '../../cluster/load-report.ts'
 import type { Peer } from '../../cluster/replica/peer-network.ts'
 import type { GatheredReports, NodeReport, RepairBacklog, ReportRequest } from '../../cluster/reports.ts'
 import { quorumsMissing } from '../../cluster/topology/replica-sets.ts'
-import { isReplaced, nodeLabel, type Topology, type TopologyMember } from '../../cluster/topology/topology.ts'
+import { forceFlagsOf } from '../../cluster/topology/silent-voters.ts'
+import { nodeLabel, type Topology, type TopologyMember } from '../../cluster/topology/topology.ts'
 import { awaitingReplacement } from '../../cluster/topology/unreplaced-nodes.ts'
 import { ClusterLimits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
@@ -201,14 +202,17 @@ export class MemberObserver implements MemberView, MemberLoad {
     const nonMembers = nonMembersOf(member)
     const reports = await gatherAt(member, { sinceMs }, nonMembers)
     const refused = nonMembers.flatMap((peer) => refusedViewOf(peer, reports.get(peer.nodeId)) ?? [])
-    const toReplace = refused.flatMap(({ report }) => report!.refusedJoin!.replaces ?? [])
+    const toReplace = refused
+      .map(({ report }) => report!.refusedJoin!)
+      .flatMap(({ replaces, dueInMs }) => (dueInMs === undefined ? (replaces ?? []) : []))
     this.#remember(reports)
     const atMs = this.clock.epochMs()
     const earlier = atMs - this.#shown.atMs < continuityMs ? [...known, ...this.#shown.findings] : known
     const unreadable = member.peers.unreadable.recent()
     const isUnreadable = (nodeId: string): boolean => unreadable.has(nodeId) && member.isAlive(nodeId)
     const isUp = (nodeId: string): boolean => reports.has(nodeId) || isUnreadable(nodeId)
-    const findings = dated(this.#clusterFindings(member, isUp, topology, toReplace), earlier, atMs)
+    const returning = returnFindings(topology, (nodeId) => member.isAlive(nodeId), refused)
+    const findings = dated([...this.#clusterFindings(member, isUp, topology, toReplace), ...returning], earlier, atMs)
     this.#shown = { atMs, findings }
     const held = partitionCountsOf(topology)
     const nodes = members.map((node) => {
@@ -216,7 +220,7 @@ export class MemberObserver implements MemberView, MemberLoad {
       const name = nodeLabel(members, node)
       const [report, lastReport] = [reports.get(nodeId), this.#lastReports.get(nodeId)]
       const facts = { name, nodeId, state, address, site, zone, partitions: held.get(nodeId) ?? 0 }
-      const healing = isUp(nodeId) ? undefined : healingOf(topology, node, reports, (each) => member.isAlive(each))
+      const healing = isUp(nodeId) ? undefined : healingOf(topology, node, reports, member.peers.reachability)
       return { ...facts, healing, report, lastReport, isUnreadable: isUnreadable(nodeId) }
     })
     const moving = partitions.filter(({ old, new: added }) => added !== old)
@@ -229,7 +233,7 @@ export class MemberObserver implements MemberView, MemberLoad {
       partitions,
       nodes: members.some(({ nodeId }) => nodeId === this.#options.nodeId) ? nodes : [...nodes, ...alone().nodes],
       refused: refused.filter(({ nodeId }) => nodeId !== this.#options.nodeId),
-      findings: [...findings, ...refused.map((node) => refusalFindingOf(node, atMs))],
+      findings: [...findings, ...refused.map((node) => refusalFindingOf(node, nodes, atMs))],
       receivers: new Set(moving.flatMap(({ old, new: added }) => added.filter((nodeId) => !old.includes(nodeId)))),
       waiting: waiting.length,
     }
@@ -307,46 +311,52 @@ export class MemberObserver implements MemberView, MemberLoad {
 }
 
 /**
- * Returns a finding for each member that is down. Its detail says whether it is leaving, or another
- * node replaces it. A site whose members are all down gets one finding instead. `toReplace` are the
- * members whose replacement is refused.
+ * Returns a finding for each member that is down. A site whose members are all down gets one
+ * finding instead. `toReplace` are the members whose replacement is refused.
  */
 export function downFindings(
-  { members }: Topology,
+  topology: Topology,
   isUp: (nodeId: string) => boolean,
   toReplace: readonly string[] = [],
 ): Finding[] {
+  const { members } = topology
   const sites = Map.groupBy(members, ({ site }) => site)
   return [...sites].flatMap(([site, inSite]): Finding[] => {
     const down = inSite.filter(({ nodeId }) => !isUp(nodeId))
-    if (sites.size > 1 && down.length === inSite.length) return [{ kind: 'siteDown', site }]
+    if (sites.size > 1 && down.length === inSite.length)
+      return [{ kind: 'siteDown', site, detail: forceFlagsOf(topology, isUp) }]
     return down.map((node) => ({
       kind: 'down',
       node: nodeLabel(members, node),
-      detail: downDetailOf(members, node, toReplace),
+      detail: node.state !== 'leaving' && toReplace.includes(node.nodeId) ? 'replacementRefused' : '',
     }))
   })
 }
 
-/**
- * Returns what is being done about a member that is down. The advice in the status depends on it.
- */
-function downDetailOf(members: Topology['members'], node: TopologyMember, toReplace: readonly string[]): string {
-  if (isReplaced(members, node)) return 'replaced'
-  if (toReplace.includes(node.nodeId)) return 'replacementRefused'
-  return node.state === 'leaving' ? 'leaving' : ''
+/** Returns a finding for each evicted node that is running again, unless it is among the `refused` nodes. */
+function returnFindings(
+  { members, evicted }: Topology,
+  isAlive: (nodeId: string) => boolean,
+  refused: readonly NodeView[],
+): Finding[] {
+  return evicted
+    .filter(({ nodeId }) => isAlive(nodeId) && !refused.some((node) => node.nodeId === nodeId))
+    .map(({ nodeId, name = nodeId }) => ({
+      kind: 'evicted',
+      node: members.some((other) => other.name === name) ? `${name} (old)` : name,
+    }))
 }
 
-/** Returns a finding for each evicted node that was not replaced. Its detail says whether the node is back. */
+/** Returns a finding for each evicted node that was not replaced, and is not back. */
 export function unreplacedFindings(topology: Topology, isAlive: (nodeId: string) => boolean): Finding[] {
   const { members, waiting, evicted, unreplaced } = topology
-  return awaitingReplacement(topology).map(({ nodeId, name = nodeId }) => {
+  return awaitingReplacement(topology).flatMap(({ nodeId, name = nodeId }) => {
     // `cluster remove` refuses a name that several nodes have had.
     const isShared = [members, waiting, evicted, unreplaced].some((nodes) =>
       nodes.some((other) => other.name === name && other.nodeId !== nodeId),
     )
     const isBack = isAlive(nodeId) && evicted.some((node) => node.nodeId === nodeId)
-    return { kind: 'unreplaced', node: isShared ? nodeId : name, detail: isBack ? 'back' : '' }
+    return isBack ? [] : { kind: 'unreplaced', node: isShared ? nodeId : name }
   })
 }
 
@@ -367,9 +377,13 @@ function refusedViewOf({ nodeId, address }: Peer, report: NodeReport | undefined
   return { name, nodeId, state: 'waiting', address, site, zone, partitions: 0, report }
 }
 
-function refusalFindingOf({ name, report }: NodeView, atMs: number): DatedFinding {
+function refusalFindingOf({ name, report }: NodeView, members: readonly NodeView[], atMs: number): DatedFinding {
   const sinceMs = report!.figures['startedMs'] ?? atMs
-  return { kind: 'joinRefused', node: name, detail: report!.refusedJoin!.reason, sinceMs }
+  const { reason, replaces, dueInMs } = report!.refusedJoin!
+  const replaced = members.find(({ nodeId }) => nodeId === replaces)
+  if (dueInMs === undefined || replaced?.healing === undefined || replaced.healing.state === 'waits')
+    return { kind: 'joinRefused', node: name, detail: reason, sinceMs }
+  return { kind: 'replacing', node: name, detail: replaced.name, healing: replaced.healing, sinceMs }
 }
 
 /** Rejects if the node stops meanwhile, because its requests then never time out. */

@@ -206,8 +206,11 @@ test('status has a line for each site, and the site of each node, if there are s
 })
 
 test('status tells a member that is being evicted from one that leaves', async () => {
-  const leaving: NodeStatus = { ...db2, state: 'leaving' }
-  const nodes: NodeStatus[] = [leaving, { ...leaving, name: 'db3', healing: { state: 'rebuilding' } }]
+  const leaving: NodeStatus = { ...db2, state: 'leaving', healing: { state: 'rebuilding', change: 'removal' } }
+  const nodes: NodeStatus[] = [
+    leaving,
+    { ...leaving, name: 'db3', healing: { state: 'rebuilding', change: 'eviction' } },
+  ]
   await using stand = new FakeServer({ 'GET /v1/status': { ...well, nodes } })
   assert.match(await stand.print('status'), /^db2 +leaving, down .*\ndb3 +evicting, down /m)
 })

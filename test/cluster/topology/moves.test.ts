@@ -62,10 +62,7 @@ test('blockedMovesOf() lists the down nodes that block moves, and suggests a rem
   const blocked = blockedMovesOf(leaving, without(1, 2))
   assert.deepEqual(blocked?.nodes, [idOf(1), idOf(2)])
   assert.ok(blocked.partitions > 0 && blocked.partitions <= movesLeft(leaving))
-  assert.match(
-    blocked.why,
-    new RegExp(`${idOf(1)} and ${idOf(2)} are down.*start them, or .*cluster remove NODE --force`),
-  )
+  assert.match(blocked.why, new RegExp(`${idOf(1)} and ${idOf(2)} are down.*start them, or see "sunwise status"`))
   assert.equal(blockedMovesOf(clusterOf(4), without(1, 2)), undefined, 'A cluster without moves is not blocked')
 })
 

@@ -21,16 +21,20 @@ function healingWith(
   up: readonly number[],
   outlooks?: readonly Outlook[],
   alive = up,
+  suspects: readonly number[] = [],
 ): NodeHealing | undefined {
   const reportOf = (at: number) => reportWith({ healing: { silent: [], outlooks: at === 0 ? outlooks : undefined } })
   const reports = new Map(up.map((index, at) => [idOf(index), reportOf(at)]))
   const member = topology.members.find(({ nodeId }) => nodeId === idOf(4))!
-  return healingOf(topology, member, reports, (nodeId) => alive.map(idOf).includes(nodeId))
+  return healingOf(topology, member, reports, {
+    isAlive: (nodeId) => alive.map(idOf).includes(nodeId),
+    isSuspect: (nodeId) => suspects.map(idOf).includes(nodeId),
+  })
 }
 
 test('The outlook of a member is that of the node that decides, with names instead of ids', () => {
   const due = { nodeId: idOf(4), dueInMs: 7000, wait: undefined }
-  assert.deepEqual(healingWith(named, [1, 2, 3], [due]), { state: 'due', dueInMs: 7000 })
+  assert.deepEqual(healingWith(named, [1, 2, 3], [due]), { state: 'due', change: 'eviction', dueInMs: 7000 })
   const wait = { reason: 'stillReached', why: `${idOf(2)} hears from it`, advice: `Stop ${idOf(4)}` } as const
   assert.deepEqual(healingWith(named, [1, 2, 3], [{ ...due, wait }]), {
     state: 'waits',
@@ -46,10 +50,19 @@ test('Without outlooks, the status blames the voters only if most of them are do
   assert.equal(healingWith(named, [1, 2, 3]), undefined)
 })
 
+test('The status advises no forced removal while a member is only suspected', () => {
+  assert.match(JSON.stringify(healingWith(named, [0])), /remove db1 db2 db3 db4 --force/)
+  assert.doesNotMatch(JSON.stringify(healingWith(named, [0], undefined, [0], [1])), /remove/)
+})
+
 test('A rebuild that is blocked names the nodes that it needs, but not one that has only missed a report', () => {
   const eviction = { atMs: 1, siteSize: 5, wasJoining: false }
   const evicting = changeMembers(named, [{ type: 'leave', nodeId: idOf(4), isDown: true, eviction }]) as Topology
-  assert.deepEqual(healingWith(evicting, [0, 1, 2], [], [0, 1, 2, 3]), { state: 'rebuilding', blocked: undefined })
+  assert.deepEqual(healingWith(evicting, [0, 1, 2], [], [0, 1, 2, 3]), {
+    state: 'rebuilding',
+    change: 'eviction',
+    blocked: undefined,
+  })
   assert.match(JSON.stringify(healingWith(evicting, [0, 1, 2], [])), /cannot move while db3 and db4 are down.* --force/)
 })
 
@@ -66,9 +79,9 @@ test('A former member is evicted, forgotten or removed, by its standing', () => 
   )
 })
 
-test('The log mentions the eviction before a removal, and advises none for an evicted member', () => {
+test('The log mentions the eviction and leaves the advice to the status', () => {
   const down = { member: 'db4', address: 'db4:7071' }
-  assert.match(messageOf('member.down', down), /the cluster evicts it .*: sunwise cluster remove db4$/)
+  assert.match(messageOf('member.down', down), /the cluster evicts it .*: sunwise status$/)
   assert.doesNotMatch(messageOf('member.down', { ...down, isLeaving: true, isEvicted: true }), /remove|force/)
   assert.match(messageOf('member.stopped', down), /the cluster evicts it/)
 })

@@ -8,27 +8,19 @@ import { problemOf } from '../../../src/node/monitoring/status/problems.ts'
 import { clusterOf, given, idOf, memberOf, settled } from '../../cluster/topology/topology-fixture.ts'
 import { clusterIn } from './site-fixture.ts'
 
-test('The status stops suggesting the removal of a lost node once its replacement has begun', () => {
-  const adviceIn = (topology: Topology): string => {
-    const [finding] = downFindings(topology, (nodeId) => nodeId !== idOf(1))
-    return problemOf({ ...finding!, sinceMs: 0 }).advice
-  }
-  const before = clusterOf(3)
-  assert.match(adviceIn(before), /sunwise cluster remove/)
-  const after = changeMembers(before, [{ type: 'replace', leaver: idOf(1), isDown: true, joiner: memberOf(5) }])
-  assert.match(adviceIn(after as Topology), /^The replacement has begun/)
-})
-
 test('The advice for an unreplaced node selects only that node, and asks for nothing once it is back', () => {
   const named = (topology: Topology, node: number): Topology =>
     given(changeMembers(topology, [{ type: 'adjust', nodeId: idOf(node), name: 'db' }]))
-  const adviceIn = (topology: Topology, isAlive = false): string =>
-    problemOf({ ...unreplacedFindings(topology, () => isAlive)[0]!, sinceMs: 0 }).advice
+  const adviceIn = (topology: Topology): string =>
+    problemOf({ ...unreplacedFindings(topology, () => false)[0]!, sinceMs: 0 }).advice
   const eviction = { atMs: 1, siteSize: 4, wasJoining: false }
   const evicted = settled(given(changeMembers(named(clusterOf(4), 3), [{ type: 'leave', nodeId: idOf(3), eviction }])))
   assert.match(adviceIn(evicted), /sunwise cluster remove db$/)
   assert.match(adviceIn(named(evicted, 0)), new RegExp(`sunwise cluster remove ${idOf(3)}$`))
-  assert.match(adviceIn(evicted, true), /joins by itself/)
+  assert.deepEqual(
+    unreplacedFindings(evicted, () => true),
+    [],
+  )
 })
 
 test('Neither a finding nor a command about a lost member names the node that has taken its name', () => {
@@ -37,19 +29,17 @@ test('Neither a finding nor a command about a lost member names the node that ha
     { type: 'replace', leaver: idOf(1), isDown: true, joiner: { ...memberOf(5), name: 'db1' } },
   ]) as Topology
   const findings = downFindings(topology, (nodeId) => nodeId !== idOf(1))
-  assert.deepEqual(findings, [{ kind: 'down', node: 'db1 (old)', detail: 'replaced' }])
+  assert.deepEqual(findings, [{ kind: 'down', node: 'db1 (old)', detail: '' }])
   assert.equal(withNames(`${idOf(1)} ${idOf(5)}`, topology), `${idOf(1)} db1`)
 })
 
-test('The finding of a member that is down says what is being done about it', () => {
+test('The finding of a member that is down says whether its replacement is refused', () => {
   const cluster = clusterOf(3)
   const replacing = changeMembers(cluster, [{ type: 'replace', leaver: idOf(1), isDown: true, joiner: memberOf(5) }])
-  const leaving = { ...cluster, members: cluster.members.map((member) => ({ ...member, state: 'leaving' as const })) }
   const cases: [Topology, string[], string][] = [
     [cluster, [], ''],
-    [leaving, [], 'leaving'],
-    [leaving, [idOf(1)], 'replacementRefused'],
-    [replacing as Topology, [idOf(1)], 'replaced'],
+    [cluster, [idOf(1)], 'replacementRefused'],
+    [replacing as Topology, [idOf(1)], ''],
   ]
   for (const [topology, toReplace, detail] of cases)
     assert.equal(downFindings(topology, (nodeId) => nodeId !== idOf(1), toReplace)[0]!.detail, detail)
@@ -58,7 +48,7 @@ test('The finding of a member that is down says what is being done about it', ()
 test('A site whose nodes are all down is one finding', () => {
   const topology = clusterIn('east', 'west', 'west')
   const findingsWith = (...up: number[]) => downFindings(topology, (nodeId) => up.map(idOf).includes(nodeId))
-  assert.deepEqual(findingsWith(0), [{ kind: 'siteDown', site: 'west' }])
+  assert.deepEqual(findingsWith(0), [{ kind: 'siteDown', site: 'west', detail: '--force' }])
   assert.deepEqual(findingsWith(0, 1), [{ kind: 'down', node: idOf(2), detail: '' }])
 })
 

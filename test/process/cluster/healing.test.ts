@@ -39,7 +39,7 @@ test('A killed node is announced, evicted, and rejoins when it starts again (nig
   await db4.kill()
   await until('the status announces the eviction', async () => (await status()).nodes[3]!.healing?.state === 'due')
   const { summary, partitionsLackingCopy, nodes } = await status()
-  assert.match(summary, /db4 is down\. 768 of 1024 partitions lack a copy.* will evict db4 in about \d+m/)
+  assert.match(summary, /will evict db4 in about \d+m.* db4 is down\. 768 of 1024 partitions lack a copy/)
   assert.deepEqual([partitionsLackingCopy, nodes[3]!.ledPartitions], [768, 0])
   await until('the metrics announce it', async () => {
     const metrics = await Promise.all([db1, db2, db3].map((node) => textAt(node, '/metrics')))

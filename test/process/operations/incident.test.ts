@@ -54,9 +54,9 @@ test('The logs explain a join that stalls on a full disk, and a node that is kil
   // Killed while its disk is full, because the join could otherwise finish first.
   const killedMs = Date.now()
   await third.kill()
-  const down = await logged(first, 'member.down', /^n3 is down.* sunwise cluster remove n3$/)
+  const down = await logged(first, 'member.down', /^n3 is down.* sunwise status$/)
   assert.ok(down.atMs > killedMs && down.node === 'n1' && down.level === 'error')
-  await logged(second, 'moves.stalled', /: n3 is down\. .*Check the process/)
+  await logged(second, 'moves.stalled', /: n3 is down\. .*(will evict n3|check the process)/)
   cpSync(paths.data, join(root, 'copy'), { recursive: true, filter: (path) => !lstatSync(path).isSocket() })
   const again = held.use(new ServerProcess(join(root, 'copy'), { flags }))
   await logged(again, 'node.recovered', /did not stop cleanly/)

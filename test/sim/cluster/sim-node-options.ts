@@ -1,5 +1,6 @@
 /** The settings of a simulated node. */
 import type { SeededRandom } from '../../../src/base/seeded-random.ts'
+import type { NodeDescription } from '../../../src/cluster/reports.ts'
 import type { Topology } from '../../../src/cluster/topology/topology.ts'
 import type { Durability } from '../../../src/config.ts'
 import type {
@@ -14,6 +15,8 @@ import type { SimNode } from './sim-node.ts'
 export type SimHost = Pick<LifecycleOptions, 'findDuplicateAt' | 'failed'> &
   Omit<LifecycleNetwork, 'send'> & {
     readonly wanted: MemberSettings
+    /** Returns what the node adds to its reports. */
+    readonly describe: () => Partial<NodeDescription>
     /** Called when a commit to the catalog begins, and when it is durable. */
     readonly commits: (key: string, isDurable: boolean) => void
   }

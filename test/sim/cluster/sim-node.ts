@@ -225,7 +225,7 @@ export class SimNode extends SimMachine {
       ...common,
       crc32,
       random: this.random.fork(`node ${this.starts}`),
-      describe: () => ({ ...noDescription, clusterVersions: version.describe() }),
+      describe: () => ({ ...noDescription, ...this.options.host?.describe(), clusterVersions: version.describe() }),
       isStalled: () => this.diskHealth.isStalled,
       time,
       directoryId: this.directoryId,

@@ -1,4 +1,4 @@
-import type { ClusterStatus } from '../../../cluster/status.ts'
+import { type ClusterStatus, noActionNeeded } from '../../../cluster/status.ts'
 import { Icon } from '../../components/icon.tsx'
 import { toneIcons } from '../../components/notice.tsx'
 import { capitalized, formatDuration, formatTime, sentence } from '../../format.ts'
@@ -11,14 +11,14 @@ export function Verdict({ status, isSlow }: { status: ClusterStatus; isSlow?: bo
   // The status knows only faults, and must not contradict the causes of slowness above it.
   const summary = isSlow ? status.summary.replace(/^All is well/, 'Nothing has failed') : status.summary
   const sentences = summary.split(/(?<=\.) /)
-  // The headline has the impact and its cause. The remaining sentences are advice.
-  const causeAt = sentences.findIndex((text) => text.startsWith('Since '))
-  const rest = sentences.splice(1 + Math.max(0, causeAt))
+  // The headline has the impact and its cause, and the remaining sentences are advice. If the
+  // problems end by themselves, it says how and when, and the remaining sentences name them.
+  const lastAt = sentences.findIndex((text) => text === noActionNeeded || text.startsWith('Since '))
+  const rest = sentences.splice(1 + Math.max(0, lastAt))
   const headline = sentences.join(' ')
   // A headline about several nodes gives only one start time, so their problems stay in the list.
-  const others = problems.filter(
-    ({ kind, message }) => kind !== 'noQuorum' && !headline.toLowerCase().includes(message.toLowerCase()),
-  )
+  const named = (headline.endsWith(noActionNeeded) ? summary : headline).toLowerCase()
+  const others = problems.filter(({ kind, message }) => kind !== 'noQuorum' && !named.includes(message.toLowerCase()))
   const otherImpacts = impacts.filter(({ message }) => !summary.includes(capitalized(message, [])))
   return (
     <section class={`verdict card ${health}`} aria-label="Status">

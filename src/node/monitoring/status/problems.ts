@@ -14,34 +14,39 @@ type Wording = {
   readonly advice?: string | ((node: string, detail: string, subject: Subject) => string)
 }
 
-type Subject = { readonly who: string; readonly healing: NodeHealing | undefined }
+type Subject = Pick<Finding, 'healing' | 'etaMs'> & { readonly who: string; readonly are: string }
 
-/** The advice for a member that is down, by the detail of its finding. */
-const replacementAdvice = new Map([
-  ['replaced', 'The replacement has begun. A replaced node leaves the cluster once the new one has its data'],
-  ['replacementRefused', 'A replacement is waiting'],
-])
+const participles = { eviction: 'evicted', replacement: 'replaced', removal: 'removed' } as const
 
-function downAdvice(node: string, detail: string, { who, healing }: Subject): string {
-  const replacement = replacementAdvice.get(detail)
-  if (replacement !== undefined) return replacement
-  const check = 'Check the process and the network'
-  const removal = `Only if a node is lost for good: sunwise cluster remove ${node}`
+/** Says what the cluster does about members that are down. It asks for an action only if that is not enough. */
+function healingAdvice({ who, are, healing, etaMs }: Subject): string {
   switch (healing?.state) {
-    case 'due':
-      return `The cluster will evict ${who} ${dueText(healing.dueInMs)}, and then rebuild the missing copies. ${check}`
+    case 'due': {
+      const time = dueText(healing.dueInMs)
+      if (healing.change === 'replacement') return `${who} will be replaced ${time}`
+      const afterJoin = `when the new node has joined${healing.dueInMs > 0 ? `, ${time} at the earliest` : ''}`
+      return `The cluster will evict ${who} ${healing.afterJoin ? afterJoin : time}, and then rebuild the missing copies`
+    }
     case 'waits':
-      return `The eviction of ${who} waits, because ${healing.why}. ${healing.advice}. ${removal}`
-    case 'rebuilding':
-      return `The cluster has evicted ${who}, ${healing.blocked ? `but ${healing.blocked}` : 'and rebuilds the missing copies by itself'}`
+      return `The eviction of ${who} waits, because ${healing.why}. ${healing.advice}`
+    case 'rebuilding': {
+      const begun = `${who} ${are} being ${participles[healing.change]}`
+      if (healing.blocked !== undefined) return `${begun}, but ${healing.blocked}`
+      return `${begun}, which ends ${endText(etaMs, 'the missing copies are rebuilt')}`
+    }
     default:
-      return `${check}. ${removal}${detail === 'leaving' ? ' --force' : ''}`
+      return 'If this lasts, check the process and the network'
   }
 }
 
-/** Rounds the time down, so that the text changes seldom: `status --watch` prints each change. */
+/** Says when some work ends. Work that has only just begun has no estimate. */
+function endText(etaMs: number | undefined, condition: string): string {
+  return etaMs === undefined ? `when ${condition}` : `${dueText(Math.max(1, etaMs))}, when ${condition}`
+}
+
+/** Rounds a long time down, so that the text changes seldom: `status --watch` prints each change. */
 function dueText(dueInMs: number): string {
-  if (dueInMs < 10_000) return dueInMs === 0 ? 'now' : 'within 10s'
+  if (dueInMs < 10_000) return dueInMs === 0 ? 'now' : `in ${Math.ceil(dueInMs / 1000)}s`
   let stepMs = 10_000
   if (dueInMs > 7_200_000) stepMs = 3_600_000
   else if (dueInMs > 60_000) stepMs = 60_000
@@ -55,7 +60,7 @@ const wordings = {
   forgotten: {
     severity: 'critical',
     message: ({ who }) => `${who} was away for too long, and serves no requests`,
-    advice: (_, nodeId) => removedAdvice.forgotten(nodeId),
+    advice: (_, nodeId) => capitalized(removedAdvice.forgotten(nodeId)),
   },
   noUsers: {
     severity: 'critical',
@@ -99,7 +104,7 @@ const wordings = {
     severity: 'warning',
     message: ({ detail }) => detail,
     // Do not advise a forced removal: one missed probe can cause this problem, and the removal
-    // would then split the cluster in two. `cluster remove` mentions `--force` when it is refused.
+    // would then split the cluster in two. The problems of the members that stay down have it.
     advice: 'Start the missing nodes, or check the network',
   },
   barred: { severity: 'warning', message: () => 'barred voters keep the cluster from changing' },
@@ -107,13 +112,21 @@ const wordings = {
     severity: 'warning',
     message: ({ who, are }) => `the site${are === 'is' ? '' : 's'} ${who} ${are} unreachable`,
     // An unreachable site can be removed only by force. The command first says what is lost.
-    advice: (site) =>
-      `Check the network and the nodes. A site is never evicted, and catches up by itself when it returns. Only if it is lost for good: sunwise cluster remove --site ${site} --force`,
+    advice: (site, forceFlags) =>
+      `Check the network and the nodes. A site is never evicted, and catches up by itself when it returns. Only if it is lost for good: sunwise cluster remove --site ${site} ${forceFlags}`,
   },
   down: {
     severity: 'warning',
     message: ({ who, are }) => `${who} ${are} down`,
-    advice: downAdvice,
+    // The problem of the refused node says what to do.
+    advice: (_, detail, subject) =>
+      detail === 'replacementRefused' ? 'A replacement is waiting' : healingAdvice(subject),
+  },
+  // The detail is the member that has the node's name or address.
+  replacing: {
+    severity: 'warning',
+    message: ({ who, are }) => `${who} ${are} running but not a member yet`,
+    advice: (_, member, subject) => healingAdvice({ ...subject, who: member, are: 'is' }),
   },
   handshakeRefused: {
     severity: 'warning',
@@ -187,13 +200,14 @@ const wordings = {
     message: ({ who }) => `${who} is no longer a member of its cluster`,
     advice: (_, detail) =>
       detail === 'handedOver'
-        ? removedAdvice.handedOver
+        ? capitalized(removedAdvice.handedOver)
         : `Send clients to other nodes, but ${removedAdvice.handingOver}`,
   },
   evicted: {
     severity: 'warning',
-    message: ({ who }) => `${who} was evicted while it was down`,
-    advice: removedAdvice.evicted,
+    message: ({ who, are }) => `${who} ${are} running but not a member, after an eviction`,
+    advice: (_, __, { who, etaMs }) =>
+      `${who} will join again ${endText(etaMs, 'it has handed over what only it has')}`,
   },
   unknown: {
     severity: 'warning',
@@ -208,10 +222,8 @@ const wordings = {
   unreplaced: {
     severity: 'warning',
     message: ({ who, are }) => `${who} ${are} evicted and not replaced`,
-    advice: (node, detail) =>
-      detail === 'back'
-        ? 'An evicted node that is running again joins by itself, once it has handed over its writes'
-        : `Add a node in the same site, or the cluster may not heal after the next failure. To accept the smaller size: sunwise cluster remove ${node}`,
+    advice: (node) =>
+      `Add a node in the same site, or the cluster may not heal after the next failure. To accept the smaller size: sunwise cluster remove ${node}`,
   },
   requestsFail: {
     severity: 'warning',
@@ -231,13 +243,22 @@ export type Finding = {
   readonly detail?: string
   /** The tag of the keys that cause the problem. It is a part of these keys, so only admins may see it. */
   readonly tag?: string | undefined
-  /** Of a member that is down. */
+  /** Of a member that is down, or of the member that this node will replace. */
   readonly healing?: NodeHealing | undefined
+  /** The time left of the work that ends the problem. */
+  readonly etaMs?: number | undefined
 }
 export type DatedFinding = Finding & { readonly sinceMs: number }
 
 export function isProblemKind(kind: string): kind is ProblemKind {
   return kinds.includes(kind)
+}
+
+/** Returns whether the cluster ends a problem without an operator. Its advice then says how and when. */
+export function endsByItself({ kind, detail, healing }: Finding): boolean {
+  if (kind === 'evicted') return true
+  if (detail === 'replacementRefused') return false
+  return healing?.state === 'due' || (healing?.state === 'rebuilding' && healing.blocked === undefined)
 }
 
 export function withoutTag<Each extends Pick<Finding, 'tag'>>(finding: Each): Each {
@@ -262,16 +283,18 @@ export function worstFirst(findings: readonly DatedFinding[]): DatedFinding[] {
 
 /** Puts a finding into words. `names` are all nodes or sites that have the same problem. */
 export function problemOf(
-  { kind, node, site, detail = '', tag, healing, sinceMs }: DatedFinding,
+  { kind, node, site, detail = '', tag, healing, etaMs, sinceMs }: DatedFinding,
   names = [node ?? site ?? ''],
 ): Problem {
   const { severity, message, advice = detail }: Wording = wordings[kind]
   const words = { who: listOf(names), are: names.length === 1 ? 'is' : 'are', detail }
   const placeholder = site === undefined ? 'NODE' : 'SITE'
   const operand = names.length === 1 ? words.who : placeholder
-  const remedy = typeof advice === 'string' ? advice : advice(operand, detail, { who: words.who, healing })
+  // A function capitalizes its own text, which may begin with the name of a node.
+  const remedy =
+    typeof advice === 'string' ? capitalized(advice) : advice(operand, detail, { ...words, healing, etaMs })
   const cause = tag === undefined ? '' : ` (most of its keys have the tag {${tag}})`
-  return { kind, severity, node, site, sinceMs, message: message(words) + cause, advice: capitalized(remedy) }
+  return { kind, severity, node, site, sinceMs, message: message(words) + cause, advice: remedy }
 }
 
 const namesMax = 5

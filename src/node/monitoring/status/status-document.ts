@@ -12,12 +12,14 @@ import type {
   StatusSample,
   Task,
 } from '../../../cluster/status.ts'
+import { noActionNeeded } from '../../../cluster/status.ts'
 import { compareNames } from '../../../model/names.ts'
 import { bucketSizesOf } from './bucket-sizes.ts'
 import { type ImpactInput, impactsOf, unimpaired } from './impact.ts'
 import {
   capitalized,
   type DatedFinding,
+  endsByItself,
   isProblemKind,
   listOf,
   namedList,
@@ -80,6 +82,8 @@ const impactCauses: readonly ProblemKind[] = [
 const harmless: readonly ProblemKind[] = [
   'stalled',
   'joinRefused',
+  'replacing',
+  'evicted',
   'handshakeRefused',
   'barred',
   'siteLags',
@@ -99,6 +103,7 @@ const conditions: Partial<Record<ProblemKind, string>> = {
   resyncBlocked: 'resyncing',
   damage: 'damaged',
 }
+const enoughReplicas = 'all keys have enough replicas for reads and writes'
 const impactsInSummaryMax = 3
 
 export function statusDocument(unsorted: ClusterView, atMs: number): ClusterStatus {
@@ -121,7 +126,11 @@ export function statusDocument(unsorted: ClusterView, atMs: number): ClusterStat
   const observed = view.findings.map((each) =>
     each.kind === 'down' ? { ...each, healing: healings.get(each.node!) } : each,
   )
-  const causes = [...observed, ...reported, ...lagging]
+  // The cluster knows better than such a node why it is not a member.
+  const isOutside = ({ kind, node }: DatedFinding): boolean =>
+    (kind === 'waiting' && observed.some((each) => each.kind === 'replacing' && each.node === node)) ||
+    (kind === 'evicted' && observed.some((each) => each.node === node))
+  const causes = [...observed, ...reported.filter((each) => !isOutside(each)), ...lagging]
   const backlogs = view.nodes.flatMap(({ report }) => report?.backlogs ?? [])
   const groups = [...Map.groupBy(backlogs, ({ kind, target }) => `${kind} ${target}`).values()]
   const tasks = groups.map((parts) => taskOf(parts, view, causes, atMs))
@@ -137,14 +146,17 @@ export function statusDocument(unsorted: ClusterView, atMs: number): ClusterStat
     ...causes.filter(({ kind }) => !fails || kind !== 'requestsFail'),
     ...unreportedCauses(view, impacts, atMs),
   ]
-  const findings = worstFirst([...(impacts.length > 0 ? explained() : causes), ...stalls])
+  const findings = worstFirst([...(impacts.length > 0 ? explained() : causes), ...stalls]).map((each) =>
+    withEta(each, tasks),
+  )
   const problems = [...Map.groupBy(findings, ({ kind }) => kind).values()]
     .flatMap((same) => same.sort((a, b) => compareNames(subjectOf(a), subjectOf(b))))
     .map((finding) => problemOf(finding))
   const activities = activitiesOf(view, tasks)
   const summary = (): string => {
     if (impacts.length > 0) return impactSummary(view, impacts, findings, atMs)
-    return findings.length > 0 ? problemSummary(view, findings, atMs) : healthySummary(view, activities)
+    if (findings.length === 0) return healthySummary(view, activities)
+    return (findings.every(endsByItself) ? healingSummary : problemSummary)(view, findings, atMs)
   }
   return {
     atMs,
@@ -152,7 +164,10 @@ export function statusDocument(unsorted: ClusterView, atMs: number): ClusterStat
     epoch: view.epoch,
     clusterVersion: view.clusterVersion,
     replicationFactor: view.replicationFactor,
-    health: fails ? 'critical' : (problems[0]?.severity ?? (activities.length > 0 ? 'busy' : 'ok')),
+    health:
+      fails || reported.some(({ kind }) => kind === 'waiting')
+        ? 'critical'
+        : (problems[0]?.severity ?? (activities.length > 0 ? 'busy' : 'ok')),
     summary: summary(),
     partitionsLackingCopy: lackingIn(view),
     impacts,
@@ -162,6 +177,15 @@ export function statusDocument(unsorted: ClusterView, atMs: number): ClusterStat
     nodes: [...view.nodes, ...(view.refused ?? [])].map((node) => nodeStatusOf(node, findings, atMs)),
     buckets: bucketSizesOf(view),
   }
+}
+
+/** Adds the time left of the task that ends a problem. */
+function withEta(finding: DatedFinding, tasks: readonly Task[]): DatedFinding {
+  if (!endsByItself(finding)) return finding
+  const task = tasks.find(({ kind, node }) =>
+    finding.kind === 'evicted' ? kind === 'leftOver' && node === finding.node : kind === 'moves',
+  )
+  return { ...finding, etaMs: task?.etaMs }
 }
 
 function lackingIn(view: ClusterView): number {
@@ -319,7 +343,7 @@ function taskWords(kind: Task['kind'], target: string, { nodes }: ClusterView): 
 
 function moversOf(nodes: readonly NodeView[]): string[] {
   return nodes.flatMap(({ name, state, healing }) => {
-    if (healing?.state === 'rebuilding') return `${name} is being evicted`
+    if (healing?.state === 'rebuilding' && healing.change === 'eviction') return `${name} is being evicted`
     return state === 'joining' || state === 'leaving' ? `${name} is ${state}` : []
   })
 }
@@ -392,6 +416,20 @@ function impactSummary(
   return `${sentences.join('. ')}.${alsoText(others)}`
 }
 
+/** Returns the summary for problems that all end by themselves: first how and when, and then what they are. */
+function healingSummary(view: ClusterView, findings: readonly DatedFinding[], atMs: number): string {
+  const groupedBy = (keyOf: (finding: DatedFinding) => string) =>
+    [...Map.groupBy(findings, keyOf).values()].map((same) => problemOf(same[0]!, nodesWith(same)))
+  // A node that will replace a member has the same advice as that member.
+  const outlooks = groupedBy(commonAdviceOf).flatMap(({ kind, advice }) => (kind === 'replacing' ? [] : `${advice}.`))
+  const causes = groupedBy(({ kind }) => kind).map(({ message }) => message)
+  const since = `Since ${timeOf(findings[0]!.sinceMs, atMs)}, ${causes.join(', and ')}.`
+  const lacking = lackingText(view)
+  return [...outlooks, noActionNeeded, since, ...(lacking === '' ? [] : [`${lacking}, but ${enoughReplicas}.`])].join(
+    ' ',
+  )
+}
+
 /** Says whether requests fail, names the worst problem with all its nodes, and counts the other problems. */
 function problemSummary(view: ClusterView, all: readonly DatedFinding[], atMs: number): string {
   const { nodes } = view
@@ -403,7 +441,7 @@ function problemSummary(view: ClusterView, all: readonly DatedFinding[], atMs: n
   const reached = new Set(nodes.flatMap(({ site, report }) => (report === undefined ? [] : site)))
   const where = nodes.every(({ site }) => reached.has(site)) ? '' : ` in ${namedList('site', [...reached].sort())}`
   const impact = failure ? `${capitalized(failure.message)}. ` : ''
-  const reassurance = !failure && isServed ? `all keys have enough replicas for reads and writes${where}` : ''
+  const reassurance = !failure && isServed ? enoughReplicas + where : ''
   const copies = [lackingText(view), reassurance].filter((text) => text !== '').join(', but ')
   const worst = findings[0]
   if (worst === undefined) return `${impact}${failure!.advice}.`
@@ -416,9 +454,9 @@ function problemSummary(view: ClusterView, all: readonly DatedFinding[], atMs: n
   return `${impact}Since ${timeOf(worst.sinceMs, atMs)}, ${message}. ${copies && `${capitalized(copies)}. `}${advice}.${alsoText(others)}`
 }
 
-/** Returns the advice without the name of the node. Two members that are down may have different outlooks. */
+/** Returns the advice without the node's name, also in a command. Members that are down may have different outlooks. */
 function commonAdviceOf(finding: DatedFinding): string {
-  return problemOf(finding, []).advice
+  return problemOf(finding, []).advice.replace(/(?<=cluster remove) \S+$/, '')
 }
 
 function subjectOf({ node, site }: DatedFinding): string {

@@ -1,6 +1,13 @@
 /** The JSON Schemas of the responses about the cluster and its status, for the OpenAPI document. */
 import { waitCauses } from '../../../cluster/load.ts'
-import { healingStates, healthLevels, impactEffects, impactOperations, taskKinds } from '../../../cluster/status.ts'
+import {
+  healingChanges,
+  healingStates,
+  healthLevels,
+  impactEffects,
+  impactOperations,
+  taskKinds,
+} from '../../../cluster/status.ts'
 import { base64url, integer, listOf, named, type ObjectSchema, object, type Schema, text, whole } from './schemas.ts'
 
 const nodeFields = { nodeId: text, name: text, address: text, site: text, zone: text, weight: { type: 'number' } }
@@ -148,7 +155,16 @@ const statusFields = {
       problems: listOf(text),
       condition: object({ text, severity: text }),
       healing: object(
-        { state: { enum: healingStates }, dueInMs: integer, reason: text, why: text, advice: text, blocked: text },
+        {
+          state: { enum: healingStates },
+          change: { enum: healingChanges },
+          dueInMs: integer,
+          afterJoin: { type: 'boolean' },
+          reason: text,
+          why: text,
+          advice: text,
+          blocked: text,
+        },
         ['state'],
       ),
       version: text,

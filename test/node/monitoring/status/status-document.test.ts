@@ -69,9 +69,12 @@ test('A node that is down is named with the time and a remedy, and keeps its las
   assert.equal(health, 'warning')
   assert.match(
     summary,
-    /^Since 11:58:30 UTC, db2 is down\. 1 of 1 partitions lacks a copy, but all keys have enough replicas .*\. Check the process .* sunwise cluster remove db2\.$/,
+    /^Since 11:58:30 UTC, db2 is down\. 1 of 1 partitions lacks a copy, but all keys have enough replicas .*\. If this lasts, check the process and the network\.$/,
   )
-  assert.match(statusOf({ db2: 'down', db3: 'down' }).summary, /db2 and db3 are down.* cluster remove NODE\.$/)
+  assert.match(
+    statusOf({ db2: 'down', db3: 'down' }).summary,
+    /db2 and db3 are down.* check the process and the network\.$/,
+  )
   const { liveness, url, problems, sinceMs: downMs } = nodes[1]!
   assert.deepEqual([liveness, url, problems, downMs], ['down', 'http://db2:7070', ['down'], sinceMs])
   const findings = [{ kind: 'down', node: 'db2', sinceMs: nowMs - 86_400_000 }] as const
@@ -168,7 +171,7 @@ test('The summary says what fails, then every cause, then the cures', () => {
   const full = statusOf({ db2: { ...having('diskFull'), ...impaired('full') }, db3: 'down' })
   assert.match(
     full.summary,
-    /^Writes that add data fail for all keys in all buckets\. Since \S+ UTC, the disk is full on db2, and db3 is down\. 1 of 1 partitions lacks a copy\. Free .* Check /,
+    /^Writes that add data fail for all keys in all buckets\. Since \S+ UTC, the disk is full on db2, and db3 is down\. 1 of 1 partitions lacks a copy\. Free .* check /,
   )
   assert.deepEqual(full.nodes[1]!.condition, { text: 'disk full', severity: 'critical' })
   const resync = statusOf({ db1: impaired('resyncing'), db2: impaired('resyncing'), db3: 'down' })
@@ -234,7 +237,7 @@ test('The lag of a site is the highest that a node reports, and a problem after 
 
 test('An unreachable site is one problem, which also explains its nodes and its hints', () => {
   const db1 = { ...behind('west', 90_000), ...working({ kind: 'hints', target: 'site:west', blocked: 60 }) }
-  const findings = [{ kind: 'siteDown', site: 'west', sinceMs }] as const
+  const findings = [{ kind: 'siteDown', detail: '--force', site: 'west', sinceMs }] as const
   const { problems, sites, nodes, tasks } = statusOf({ db1, db3: 'down' }, { findings }, twoSites)
   assert.deepEqual(
     problems.map(({ site, message }) => [site, message]),
@@ -295,14 +298,14 @@ function statusWithDown(down: Readonly<Record<string, NodeHealing>>, up: Partial
   return statusOf({}, { nodes, partitions, findings })
 }
 
-const dueIn = (dueInMs: number): NodeHealing => ({ state: 'due', dueInMs })
+const dueIn = (dueInMs: number): NodeHealing => ({ state: 'due', change: 'eviction', dueInMs })
 
 test('The status counts the partitions that lack a copy, and announces the eviction instead of a removal', () => {
   const { summary, partitionsLackingCopy, nodes } = statusWithDown({ db4: dueIn(510_000) })
   assert.equal(
     summary,
-    'Since 11:58:30 UTC, db4 is down. 2 of 4 partitions lack a copy, but all keys have enough replicas for reads and ' +
-      'writes. The cluster will evict db4 in about 8m, and then rebuild the missing copies. Check the process and the network.',
+    'The cluster will evict db4 in about 8m, and then rebuild the missing copies. You need not do anything. Since ' +
+      '11:58:30 UTC, db4 is down. 2 of 4 partitions lack a copy, but all keys have enough replicas for reads and writes.',
   )
   assert.deepEqual([partitionsLackingCopy, statusWithDown({}).partitionsLackingCopy], [2, 0])
   assert.deepEqual(nodes[3]!.healing, dueIn(510_000))
@@ -311,34 +314,35 @@ test('The status counts the partitions that lack a copy, and announces the evict
     [341, 341, 341, 0, 341],
   )
   const whenOf = (dueInMs: number) => /evict db4 (.*?),/.exec(statusWithDown({ db4: dueIn(dueInMs) }).summary)?.[1]
-  assert.deepEqual([0, 1, 41_000, 9_000_000].map(whenOf), ['now', 'within 10s', 'in about 40s', 'in about 2h'])
+  assert.deepEqual([0, 1, 41_000, 9_000_000].map(whenOf), ['now', 'in 1s', 'in about 40s', 'in about 2h'])
 })
 
 test('Members that are down share a sentence only if they have the same outlook', () => {
-  const same = statusWithDown({ db4: dueIn(9000), db5: dueIn(8000) })
-  assert.match(same.summary, /db4 and db5 are down\. 3 of 4 .* will evict db4 and db5 within 10s/)
+  const same = statusWithDown({ db4: dueIn(9000), db5: dueIn(8500) })
+  assert.match(same.summary, /will evict db4 and db5 in 9s.* db4 and db5 are down\. 3 of 4 /)
   const down = { db4: dueIn(9000), db5: dueIn(300_000) }
   const { summary, problems } = statusWithDown(down)
-  assert.match(summary, /will evict db4 within 10s.* Also, db5 is down\.$/)
+  assert.match(summary, /will evict db4 in 9s.* will evict db5 in about 5m/)
   assert.match(problems[1]!.advice, /will evict db5 in about 5m/)
   const failing = statusWithDown(down, { impaired: { offline: [0], full: [], resyncing: [] } })
-  assert.match(failing.summary, / fail .* will evict db4 within 10s.* will evict db5 in about 5m/)
+  assert.match(failing.summary, / fail .* will evict db4 in 9s.* will evict db5 in about 5m/)
+  assert.doesNotMatch(failing.summary, /You need not/)
 })
 
 test('The status says why an eviction waits, and what would help', () => {
   const db4 = { state: 'waits', reason: 'diskSpace', why: 'the disk of db1 is full', advice: 'Add a node' } as const
   assert.match(
     statusWithDown({ db4 }).summary,
-    /The eviction of db4 waits, because the disk of db1 is full\. Add a node\. Only if .*: sunwise cluster remove db4\.$/,
+    /The eviction of db4 waits, because the disk of db1 is full\. Add a node\.$/,
   )
 })
 
 test('An evicted member needs no command, unless its partitions cannot move', () => {
-  const { summary, tasks } = statusWithDown({ db4: { state: 'rebuilding' } }, working())
-  assert.match(summary, /The cluster has evicted db4, and rebuilds the missing copies by itself\.$/)
+  const { summary, tasks } = statusWithDown({ db4: { state: 'rebuilding', change: 'eviction' } }, working())
+  assert.match(summary, /^db4 is being evicted, which ends in 9s, when the missing copies are rebuilt\. You need not/)
   assert.equal(tasks[0]!.about, 'db4 is being evicted')
-  const blocked = statusWithDown({ db4: { state: 'rebuilding', blocked: 'partitions need db5' } })
-  assert.match(blocked.summary, /The cluster has evicted db4, but partitions need db5\.$/)
+  const blocked = statusWithDown({ db4: { state: 'rebuilding', change: 'eviction', blocked: 'partitions need db5' } })
+  assert.match(blocked.summary, /db4 is being evicted, but partitions need db5\.$/)
 })
 
 test('A node that returns after its eviction needs nothing, and a forgotten one gets both choices', () => {
@@ -346,7 +350,7 @@ test('A node that returns after its eviction needs nothing, and a forgotten one 
   assert.equal(evicted.health, 'warning')
   assert.match(
     evicted.summary,
-    /db1 was evicted while it was down\. Keep it running: .* joins again by itself, unless its name was taken\.$/,
+    /^db1 will join again when .*\. You need not do anything\. .* db1 is running but not a member, after an eviction\.$/,
   )
   const forgotten = statusOf({ db1: having('forgotten', '00000000000000aa') })
   assert.equal(forgotten.health, 'critical')

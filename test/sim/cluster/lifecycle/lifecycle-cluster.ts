@@ -130,6 +130,7 @@ export class LifecycleNode implements SimHost {
     this.failure = error
     this.#cluster.events.after(0, () => this.failure === error && this.sim.isUp && this.sim.kill())
   }
+  readonly describe: SimHost['describe'] = () => this.#cluster.describe(this)
   readonly commits = (key: string, isDurable: boolean): void =>
     this.#cluster.onStep(this, `${this.state}: ${isDurable ? 'saved' : 'saves'} ${key}`)
 
@@ -223,6 +224,8 @@ export class LifecycleCluster implements Disposable {
   onDeath: (node: LifecycleNode) => void = ({ sim }) => assert.fail(`${sim.name} died`)
   /** Returns whether a message of this type is lost. */
   drops: (to: LifecycleNode, type: string) => boolean = () => false
+  /** Returns what a node adds to its reports. */
+  describe: (node: LifecycleNode) => ReturnType<SimHost['describe']> = () => ({})
   readonly #seen = new Map<LifecycleNode, Pick<LifecycleNode, 'state' | 'topology'>>()
   readonly #digests = new Map<number, string>()
 

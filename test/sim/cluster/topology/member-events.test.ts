@@ -57,7 +57,7 @@ test('A node logs a member that was down before it started', (t) => {
   assert.deepEqual(about(first, second), ['member.down'])
 })
 
-test('The log advises the removal of a site, not of one node, if no node of that site responds (slow)', (t) => {
+test('The log names the site instead of an eviction, if no node of that site responds (slow)', (t) => {
   const sim = new ClusterSim({ seed: 'site events', nodes: 4, sites: [2, 2], operations: 0, faults: [] })
   t.after(() => sim.dispose())
   sim.start()
@@ -69,11 +69,11 @@ test('The log advises the removal of a site, not of one node, if no node of that
     return first.events.findLast(({ message }) => message.startsWith(third.nodeId))!.message
   }
   const nodeIsDown = adviceAfter(() => third.kill())
-  assert.ok(nodeIsDown.endsWith(`sunwise cluster remove ${third.nodeId}`), nodeIsDown)
+  assert.match(nodeIsDown, /the cluster evicts it.*: sunwise status$/)
   third.start()
   untilLogged(sim, first, third, 'member.up')
   const siteIsCut = adviceAfter(() => sim.sites.cutOff('west'))
-  assert.match(siteIsCut, /no node of its site "west" responds.* sunwise cluster remove --site west --force$/)
+  assert.match(siteIsCut, /no node of its site "west" responds\. To see .*: sunwise status$/)
 })
 
 test('Nodes log the writes that they keep for a member, and its resync on a copied directory (nightly)', (t) => {
