@@ -77,7 +77,8 @@ const reportShape = v.object({
   epoch: u32,
   backlogs: v.array(backlogShape),
   lags: v.array(lagShape),
-  /** Absent outside a cluster. */
+  /** See engine/storage/space/headroom.ts. This and the next field are absent outside a cluster. */
+  spare: v.optional(v.object({ bytes: v.number(), of: v.picklist(['disk', 'memory']) })),
   healing: v.optional(healingReportShape),
 })
 export type NodeReport = Infer<typeof reportShape>

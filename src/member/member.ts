@@ -340,7 +340,7 @@ export class ClusterMember {
         if (startsRepair === true) backlogs.repairAll()
         const description = options.describe(sinceMs, load)
         const progress = { backlogs: backlogs.list(), lags: siteLags.list(), healing: this.healer.report }
-        return { ...description, ...progress, epoch: this.#replicaMap!.epoch }
+        return { ...description, ...progress, spare: options.spareSpace(), epoch: this.#replicaMap!.epoch }
       },
       send: (to, bytes) => network.send(to, Channel.reports, bytes),
     })
@@ -595,8 +595,9 @@ export class ClusterMember {
     this.notifications.tick()
     this.peers.packets.tick()
     this.peers.calls.tick()
-    this.repair.tick(nowMs)
+    // The healer comes first, so that an eviction is planned before the next wave of moves begins.
     this.healer.tick()
+    this.repair.tick(nowMs)
     if (!this.#isAllPublished) this.#publishReplicaMap()
   }
 
@@ -633,6 +634,7 @@ export class ClusterMember {
     this.peers.adopt(topology)
     this.coordinator.kinds.strong.leader.retain((id) => this.#buckets.has(id))
     this.repair.replicaManager.adopt(topology)
+    this.repair.space.adopt(topology)
     this.repair.transfers.adopt(topology)
     this.#publishReplicaMap()
     this.notifications.adopt(topology, before)

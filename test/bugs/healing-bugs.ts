@@ -8,6 +8,10 @@ const story = (name: string) => ({
   name: `Healing: the story ${name} ends well without an operator`,
 })
 const rule = (name: string) => ({ file: 'test/sim/cluster/healing/healing-rules.test.ts', name: `Healing: ${name}` })
+const smallDisks = (name: string) => ({
+  file: 'test/sim/cluster/healing/small-disks.test.ts',
+  name: `Small disks: ${name}`,
+})
 const decides = (name: string) => ({ file: 'test/cluster/healing/decision.test.ts', name: `Eviction: ${name}` })
 
 export const bugs: readonly Bug[] = [
@@ -52,7 +56,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'evicts although the disks are too small',
-    patch: { file: decision, find: '?? diskWaitOf(topology, wanted, reports)', replace: '' },
+    patch: { file: decision, find: '?? spaceWaitOf(topology, wanted, reports)', replace: '' },
     test: decides('waits while a node lacks the disk space for its part'),
   },
   {
@@ -62,7 +66,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'counts the time of an outage',
-    patch: { file: healer, find: 'isOutage ? known :', replace: '' },
+    patch: { file: healer, find: 'isOutage ? 0 :', replace: '' },
     test: story('outage'),
   },
   {
@@ -97,5 +101,52 @@ export const bugs: readonly Bug[] = [
     name: 'waits for a dead member before it leaves',
     patch: { file: 'src/member/member.ts', find: 'this.healer.isOverdue(target)', replace: 'false' },
     test: rule('hints for a dead member do not keep a node from leaving'),
+  },
+  {
+    name: 'lets a move take the headroom',
+    patch: {
+      file: 'src/engine/storage/partitions/ingests.ts',
+      find: 'budget.refusalOfMove(ingest.used)',
+      replace: 'budget.refusalOfTable()',
+    },
+    test: smallDisks('a leave waits without retrying, clients write meanwhile, and a new node ends it'),
+  },
+  {
+    name: 'keeps a wave whose receiver lacks space',
+    patch: { file: 'src/cluster/topology/move-driver.ts', find: 'concerned.some(this.#needsSpace)', replace: 'false' },
+    test: smallDisks('a leave waits without retrying, clients write meanwhile, and a new node ends it'),
+  },
+  {
+    name: 'fetches the rest of a partition while it hands it over',
+    patch: {
+      file: 'src/cluster/repair/exchange.ts',
+      find: "if (this.#wanted !== 'push') return fetch()",
+      replace: 'return fetch()',
+    },
+    test: smallDisks('a leave waits without retrying, clients write meanwhile, and a new node ends it'),
+  },
+  {
+    name: 'waits for space that it has',
+    patch: { file: 'src/cluster/repair/move-space.ts', find: 'spareBytes < this.#wantedBytes && ', replace: '' },
+    test: smallDisks('a further replica waits until space is freed, and then continues at once'),
+  },
+  {
+    name: 'counts the time until a replacement from the start of the new node',
+    patch: { file: decision, find: '...reported.filter(({ nodeId }) => nodeId === leaver)', replace: '' },
+    test: story('restartsWhileWaiting'),
+  },
+  {
+    name: 'removes an evicted node whose name was taken',
+    patch: { file: 'src/cluster/topology/evictions.ts', find: 'isTaken && mayReturn(listed, nowMs)', replace: 'false' },
+    test: story('losesItsName'),
+  },
+  {
+    name: 'never replaces its successor',
+    patch: {
+      file: 'src/member/lifecycle/registration.ts',
+      find: '? returningEntryOf(before, self) :',
+      replace: '? undefined :',
+    },
+    test: rule('a node whose volume is back replaces the empty node, which is evicted and may do the same'),
   },
 ]

@@ -136,8 +136,8 @@ format(
   moveCodec,
   [
     { type: 'request', epoch: 7 },
-    { type: 'response', progress: { epoch: 0xffff_fffe, isDone: true, hasCopiedMuch: true } },
-    { type: 'response', progress: { epoch: 0, isDone: false, hasCopiedMuch: false } },
+    { type: 'response', progress: { epoch: 0xffff_fffe, isDone: true, hasCopiedMuch: true, lacksSpace: true } },
+    { type: 'response', progress: { epoch: 0, isDone: false, hasCopiedMuch: false, lacksSpace: false } },
   ],
   [{ type: 'request', epoch: 2 ** 32 }],
 )

@@ -13,13 +13,15 @@
  *   endsSpan       strong buckets would no longer span sites
  *   tooFewVoters   the voters after the change would have no majority that is up
  *   stillReached   another member hears from it. A broken link is no dead node
- *   diskSpace      the others lack the space for its data
+ *   diskSpace      its data would take the disk space that the others need for the writes of clients
+ *   memory         likewise, their memory for table filters and indexes
  *
  * A member that is down while it joins does not count towards the first three. Its eviction cancels
  * the join. Ceph, CockroachDB and TiKV heal in a similar way (docs/operations/healing.md).
  */
-import { diskRisksOf } from '../disk-risks.ts'
+
 import type { GatheredReports } from '../reports.ts'
+import { spaceRisksOf } from '../space-risks.ts'
 import { planOf } from '../topology/change-plan.ts'
 import { hasMajority, readSet } from '../topology/replica-sets.ts'
 import { siteNamesOf } from '../topology/sites.ts'
@@ -30,6 +32,8 @@ import type { EvictionWait, Outlook } from './healing-report.ts'
 export type Silence = {
   /** How long the member has been down, without the time of an outage. */
   readonly downMs: number
+  /** The same, with that time. */
+  readonly totalMs: number
   /** The intended size of its site when it went down. */
   readonly siteSize: number
 }
@@ -58,6 +62,9 @@ const healingOff: EvictionWait = {
   advice: 'To turn it on: sunwise cluster heal-after 10m',
 }
 
+const lacksDiskSpace = { reason: 'diskSpace', advice: 'Free some space, or add a node' } as const
+const lacksMemory = { reason: 'memory', advice: 'Restart that node with more --memory, or add a node' } as const
+
 export function decideEvictions(topology: Topology, evidence: Evidence): EvictionDecision {
   const isDown: IsDown = (nodeId) => evidence.silences.has(nodeId)
   const down = placedMembers(topology).filter(({ nodeId }) => isDown(nodeId))
@@ -73,7 +80,7 @@ export function decideEvictions(topology: Topology, evidence: Evidence): Evictio
     const { reports } = evidence
     const isReady = due.length > 0 && reports !== undefined
     const wait = isReady
-      ? (findLossBlocker(topology, wanted, isDown) ?? diskWaitOf(topology, wanted, reports))
+      ? (findLossBlocker(topology, wanted, isDown) ?? spaceWaitOf(topology, wanted, reports))
       : undefined
     if (isReady && wait === undefined) changes = wanted
     outlooks.push(...found.map((outlook) => (isDue(outlook) ? { ...outlook, wait } : outlook)))
@@ -82,8 +89,11 @@ export function decideEvictions(topology: Topology, evidence: Evidence): Evictio
 }
 
 /**
- * Decides whether an empty node replaces the member whose name or address it has. The site keeps
- * its size, so only the zones, losses and other members' evidence matter.
+ * Decides whether a node replaces the member that has its name, its address or its place. The site
+ * keeps its size, so only the zones, losses and other members' evidence matter.
+ *
+ * A health check may restart the waiting node every minute, so the time that the members have
+ * counted holds too. It includes outages, because the replacement may be what ends one.
  */
 export function decideReplacement(
   topology: Topology,
@@ -95,11 +105,17 @@ export function decideReplacement(
   if (member === undefined || !evidence.silences.has(leaver)) return { outlooks: [], changes: [] }
   const inSite = placedMembers(topology).filter(({ site }) => site === member.site)
   const zones = inSite.map((each) => (each === member ? (joiner.zone ?? '') : each.zone))
-  const { eviction } = evictionOf(member, evidence)
-  const change: MemberChange = { type: 'replace', leaver, isDown: true, eviction, joiner }
-  const outlook = outlookOf(topology, member, evidence, zoneWaitOf(topology, inSite, zones), change)
+  const leave = evictionOf(member, evidence)
+  // A node that returns before its own eviction has ended is still a member.
+  const changes: readonly MemberChange[] = topology.members.some(({ nodeId }) => nodeId === joiner.nodeId)
+    ? [leave, { type: 'stay', nodeId: joiner.nodeId }]
+    : [{ type: 'replace', leaver, isDown: true, eviction: leave.eviction, joiner }]
+  const reported = [...(evidence.reports?.values() ?? [])].flatMap(({ healing }) => healing?.silent ?? [])
+  const counted = [evidence.silences.get(leaver)!, ...reported.filter(({ nodeId }) => nodeId === leaver)]
+  const downMs = Math.max(...counted.map(({ totalMs }) => totalMs))
+  const outlook = outlookOf(topology, member, evidence, zoneWaitOf(topology, inSite, zones), changes, downMs)
   const isDue = outlook.dueInMs === 0 && outlook.wait === undefined && evidence.reports !== undefined
-  return { outlooks: [outlook], changes: isDue ? [change] : [] }
+  return { outlooks: [outlook], changes: isDue ? changes : [] }
 }
 
 function evictionOf({ nodeId, state }: TopologyMember, { silences, nowMs }: Evidence) {
@@ -112,16 +128,17 @@ function outlookOf(
   member: TopologyMember,
   evidence: Evidence,
   siteBlocker: EvictionWait | undefined,
-  change: MemberChange = evictionOf(member, evidence),
+  changes: readonly MemberChange[] = [evictionOf(member, evidence)],
+  downMs = evidence.silences.get(member.nodeId)!.downMs,
 ): Outlook {
   const { nodeId } = member
   const { healAfterMs } = topology
   const { silences, reports } = evidence
-  const dueInMs = Math.max(0, Math.ceil(healAfterMs - silences.get(nodeId)!.downMs))
+  const dueInMs = Math.max(0, Math.ceil(healAfterMs - downMs))
   if (healAfterMs === 0) return { nodeId, dueInMs, wait: healingOff }
   const wait =
     siteBlocker ??
-    findLossBlocker(topology, [change], (each) => silences.has(each)) ??
+    findLossBlocker(topology, changes, (each) => silences.has(each)) ??
     (dueInMs === 0 && reports !== undefined ? reachedWaitOf(nodeId, healAfterMs, reports) : undefined)
   return { nodeId, dueInMs, wait }
 }
@@ -229,21 +246,24 @@ function reachedWaitOf(nodeId: string, healAfterMs: number, reports: GatheredRep
   return undefined
 }
 
-/** The latest result of `diskWaitOf` for some reports. A plan for hundreds of members takes up to 100 ms. */
-const diskWaits = new WeakMap<GatheredReports, { readonly question: string; readonly wait: EvictionWait | undefined }>()
+/** The latest result of `spaceWaitOf` for some reports. A plan for hundreds of members takes up to 100 ms. */
+const spaceWaits = new WeakMap<
+  GatheredReports,
+  { readonly question: string; readonly wait: EvictionWait | undefined }
+>()
 
-function diskWaitOf(
+function spaceWaitOf(
   topology: Topology,
   changes: readonly MemberChange[],
   reports: GatheredReports,
 ): EvictionWait | undefined {
   const question = `${topology.epoch} ${changes.map((change) => 'nodeId' in change && change.nodeId)}`
-  const known = diskWaits.get(reports)
+  const known = spaceWaits.get(reports)
   if (known?.question === question) return known.wait
   const plan = planOf(topology, changes, (nodeId) => reports.has(nodeId))
-  const [risk] = isRefusal(plan) ? [] : diskRisksOf(topology, plan, reports)
-  const wait = risk && ({ reason: 'diskSpace', why: risk.why, advice: 'Free some space, or add a node' } as const)
-  diskWaits.set(reports, { question, wait })
+  const [risk] = isRefusal(plan) ? [] : spaceRisksOf(topology, plan, reports)
+  const wait = risk && { ...(risk.risk === 'MEMORY' ? lacksMemory : lacksDiskSpace), why: risk.why }
+  spaceWaits.set(reports, { question, wait })
   return wait
 }
 

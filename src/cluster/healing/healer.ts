@@ -7,8 +7,9 @@
  * voters. So a restart, a pause or a wrong clock can only delay an eviction. The time of an outage
  * does not count either. Otherwise the last nodes to return from one would be evicted at once.
  *
- * An empty node that waits to replace a dead member does count the time of an outage. Otherwise it
- * could wait for ever, because only its joining may end that outage.
+ * A node that joins can end a wait for space, but only if it takes over the dead member's replicas
+ * and not those of the others. So the driver decides again as soon as the members change, before
+ * the first partition has moved.
  *
  * The object has no thread, clock or socket of its own: `tick` drives it.
  */
@@ -58,6 +59,7 @@ export class Healer {
   /** `sinceMs` is the awake time at which the member went down. */
   #silences: ReadonlyMap<string, Silence & { readonly sinceMs: number }> = new Map()
   #countedMs: number
+  #members: Topology['members'] | undefined
   /** The latest reports, and when they were requested. They are undefined until the first arrive. */
   #gathered: { readonly atMs: number; readonly reports: GatheredReports | undefined } | undefined
   #isChanging = false
@@ -76,7 +78,9 @@ export class Healer {
   get report(): HealingReport {
     const { topology, reachability } = this.#options
     const silent = topology().members.flatMap(({ nodeId }) =>
-      this.#isAlive(nodeId) ? [] : { nodeId, heardAgoMs: reachability.heardAgoMs(nodeId) },
+      this.#isAlive(nodeId)
+        ? []
+        : { nodeId, heardAgoMs: reachability.heardAgoMs(nodeId), totalMs: Math.round(this.#totalMsOf(nodeId)) },
     )
     return { silent, outlooks: this.outlooks }
   }
@@ -84,28 +88,35 @@ export class Healer {
   /** Whether a member has been down for `heal-after`, as far as this node knows. */
   isOverdue(nodeId: string): boolean {
     const { healAfterMs } = this.#options.topology()
-    return healAfterMs > 0 && (this.#silences.get(nodeId)?.downMs ?? 0) >= healAfterMs
+    return healAfterMs > 0 && this.#totalMsOf(nodeId) >= healAfterMs
   }
 
-  /** Decides whether this node, which is no member yet, replaces a member that is down. Call it until it does. */
+  #totalMsOf(nodeId: string): number {
+    return this.#silences.get(nodeId)?.totalMs ?? 0
+  }
+
+  /** Decides whether this node replaces a member that is down. Call it until it does. */
   decideReplacement(topology: Topology, leaver: string, joiner: NewMember): EvictionDecision {
-    return this.#decide((evidence) => decideReplacement(topology, evidence, leaver, joiner))
+    if (hasMajority(topology.voters, this.#isAlive)) this.#refreshReports()
+    return decideReplacement(topology, this.#evidence, leaver, joiner)
   }
 
   /** Requires a topology. */
   tick(): void {
     const { self, pauses, clock } = this.#options
     const elapsedMs = pauses.awakeMs - this.#countedMs
-    if (elapsedMs < stepMs) return
-    this.#countedMs = pauses.awakeMs
     const topology = this.#options.topology()
+    if (elapsedMs < stepMs && topology.members === this.#members) return
+    this.#countedMs = pauses.awakeMs
+    this.#members = topology.members
     const reachesVoters = hasMajority(topology.voters, this.#isAlive)
     this.#count(topology, reachesVoters ? elapsedMs : 0)
     this.outlooks = undefined
     if (!reachesVoters || !isDriver(topology, self, this.#isAlive)) return
 
-    const decide = (before: Topology): EvictionDecision => this.#decide((evidence) => decideEvictions(before, evidence))
+    const decide = (before: Topology): EvictionDecision => decideEvictions(before, this.#evidence)
     const { outlooks, changes } = decide(topology)
+    if (outlooks.some(dependsOnReports)) this.#refreshReports()
     this.outlooks = outlooks
     this.#log(topology, outlooks)
     const forget: TopologyChange = (before) => forgetEvicted(before, clock.epochMs(), this.#isAlive)
@@ -118,41 +129,40 @@ export class Healer {
     const placed = placedMembers(topology)
     const down = placed.filter(({ nodeId }) => !this.#isAlive(nodeId))
     const ids = new Set(down.map(({ nodeId }) => nodeId))
-    const isMember = topology.members.some(({ nodeId }) => nodeId === this.#options.self)
     const siteBlocker = cachedSiteBlockers(topology, (nodeId) => ids.has(nodeId))
     const silences = down.map((member) => {
       const known = this.#silences.get(member.nodeId)
       if (known === undefined) {
         const siteSize = intendedSizeOf(topology, member.site)
-        return [member.nodeId, { downMs: 0, siteSize, sinceMs: this.#countedMs }] as const
+        return [member.nodeId, { downMs: 0, totalMs: 0, siteSize, sinceMs: this.#countedMs }] as const
       }
       const reason = siteBlocker(member)?.reason
-      const isOutage = isMember && (reason === 'outage' || reason === 'fewerZones')
-      return [member.nodeId, isOutage ? known : { ...known, downMs: known.downMs + elapsedMs }] as const
+      const isOutage = reason === 'outage' || reason === 'fewerZones'
+      const downMs = known.downMs + (isOutage ? 0 : elapsedMs)
+      return [member.nodeId, { ...known, downMs, totalMs: known.totalMs + elapsedMs }] as const
     })
     this.#silences = new Map(silences)
   }
 
-  /** Decides with the evidence at hand. Requests reports if they could lead to an eviction. */
-  #decide(decide: (evidence: Evidence) => EvictionDecision): EvictionDecision {
-    const { clock, gather } = this.#options
+  get #reportsAgeMs(): number {
+    return this.#options.clock.monotonicMs() - (this.#gathered?.atMs ?? Number.NEGATIVE_INFINITY)
+  }
+
+  get #evidence(): Evidence {
+    const reports = this.#reportsAgeMs < 2 * reportsEveryMs ? this.#gathered!.reports : undefined
+    return { silences: this.#silences, reports, nowMs: this.#options.clock.epochMs() }
+  }
+
+  #refreshReports(): void {
+    if (this.#reportsAgeMs < reportsEveryMs) return
+    const { clock, gather, topology } = this.#options
     const atMs = clock.monotonicMs()
-    const ageMs = atMs - (this.#gathered?.atMs ?? Number.NEGATIVE_INFINITY)
-    const reports = ageMs < 2 * reportsEveryMs ? this.#gathered!.reports : undefined
-    const decision = decide({ silences: this.#silences, reports, nowMs: clock.epochMs() })
-    const needsReports = decision.outlooks.some(
-      ({ dueInMs, wait }) => dueInMs === 0 && [undefined, 'stillReached', 'diskSpace'].includes(wait?.reason),
-    )
-    if (needsReports && ageMs >= reportsEveryMs) {
-      this.#gathered = { atMs, reports }
-      gather((fresh) => {
-        // A few reports may be late in a large cluster. If most are, their silence proves nothing.
-        const { members } = this.#options.topology()
-        const isEnough = 2 * fresh.size > members.filter(({ nodeId }) => this.#isAlive(nodeId)).length
-        this.#gathered = { atMs, reports: isEnough ? fresh : undefined }
-      })
-    }
-    return decision
+    this.#gathered = { atMs, reports: this.#evidence.reports }
+    gather((fresh) => {
+      // A few reports may be late in a large cluster. If most are, their silence proves nothing.
+      const isEnough = 2 * fresh.size > topology().members.filter(({ nodeId }) => this.#isAlive(nodeId)).length
+      this.#gathered = { atMs, reports: isEnough ? fresh : undefined }
+    })
   }
 
   #change(apply: TopologyChange): void {
@@ -186,4 +196,9 @@ export class Healer {
         })
     }
   }
+}
+
+/** Whether new reports could lead to this eviction. */
+function dependsOnReports({ dueInMs, wait }: Outlook): boolean {
+  return dueInMs === 0 && [undefined, 'stillReached', 'diskSpace', 'memory'].includes(wait?.reason)
 }

@@ -13,6 +13,7 @@ export const waitReasons = [
   'tooFewVoters',
   'stillReached',
   'diskSpace',
+  'memory',
 ] as const
 export type WaitReason = (typeof waitReasons)[number]
 
@@ -35,8 +36,11 @@ const outlookShape = v.object({
 export type Outlook = Infer<typeof outlookShape>
 
 export const healingReportShape = v.object({
-  /** The members that the node cannot reach, and how long ago it last got a message from each, if ever. */
-  silent: v.array(v.object({ nodeId: hex64, heardAgoMs: maybe(uint) })),
+  /**
+   * The members that the node cannot reach, and how long ago it last got a message from each, if
+   * ever. `totalMs` is how long each has been down, including the time of an outage.
+   */
+  silent: v.array(v.object({ nodeId: hex64, heardAgoMs: maybe(uint), totalMs: uint })),
   /** Only from the node that decides. */
   outlooks: maybe(v.array(outlookShape)),
 })

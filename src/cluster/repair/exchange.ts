@@ -262,7 +262,7 @@ export class ReplicaExchange {
         this.#inFlight--
         underWay.keys--
         if (isHere && isThere) this.repaired++
-        else this.#failedKeys++
+        else if (!isThere || this.#wanted !== 'push') this.#failedKeys++
         if (!isHere) this.lacksHere = true
         if (!isThere) this.lacksThere = true
         if (!this.#isEnded) this.#repairKeys()
@@ -331,8 +331,14 @@ export class ReplicaExchange {
     }
     // The merge needs this node's record. Reading it first charges its block to the budget, and
     // leaves it in the cache for the shard.
-    if (difference.isHere) own.read(where, this.#call, fetch)
-    else fetch()
+    if (difference.isHere) return own.read(where, this.#call, fetch)
+    if (this.#wanted !== 'push') return fetch()
+    // A node that hands over a partition fetches no key that it lacks. After a move was rolled back
+    // for lack of space, those keys would fill its disk.
+    own.read(where, this.#call, (_error, held) => {
+      if (held === undefined || !isSameBytes(held.set, emptyRecord)) fetch()
+      else done({ isHere: false, isThere: true })
+    })
   }
 
   /** Whether the vector of `theirs` covers all versions of `own`. */

@@ -2,6 +2,7 @@
  * Composes the parts of a member (member/member.ts) that make replicas equal in the background:
  * hints, exchanges of hash trees, transfers and moves of partitions, and stability rounds.
  */
+
 import { wallClockOf } from '../../cluster/time/store-clock.ts'
 import { MoveDriver } from '../../cluster/topology/move-driver.ts'
 import { isMovingIn } from '../../cluster/topology/moves.ts'
@@ -15,6 +16,7 @@ import { AntiEntropy } from './anti-entropy.ts'
 import { Backlogs } from './backlogs.ts'
 import { HintStore, type HintStoreOptions } from './hint-store.ts'
 import { LocalHints } from './local-hints.ts'
+import { MoveSpace, type MoveSpaceOptions } from './move-space.ts'
 import { OversizedKeys } from './oversized-keys.ts'
 import { RepairTracker } from './repair-tracker.ts'
 import { ReplicaManager } from './replica-manager.ts'
@@ -35,6 +37,8 @@ export type RepairSettings = {
   readonly stabilityPauseMs: StabilityRoundsOptions['pauseMs']
   /** Maximum size of all hints. Default: `RepairLimits.hintBytesMax`. */
   readonly hintBytesMax?: number
+  /** Returns how much data may still move to this node. */
+  readonly spareSpace: MoveSpaceOptions['spareSpace']
 }
 
 /** The pauses of a production node. */
@@ -44,10 +48,10 @@ export const repairPauses = {
   exchangesPerPauseMin: 16,
   // A busy node covers all partitions in about ten seconds. A tombstone stays for a minute anyway.
   stabilityPauseMs: { busy: 600, idle: 6400 },
-} as const satisfies RepairSettings
+} as const satisfies Partial<RepairSettings>
 
 export type RepairOptions = RepairSettings &
-  Omit<TransfersOptions, 'replicaMap' | 'isOnResyncList'> &
+  Omit<TransfersOptions, 'replicaMap' | 'isOnResyncList' | 'space'> &
   Pick<HintStoreOptions, 'replicaPlans' | 'isRetiredBucket' | 'givesUpOn'> &
   Pick<StabilityRoundsOptions, 'chosenRecords'> &
   Pick<SiteLagsOptions, 'links'> & {
@@ -65,6 +69,7 @@ export class Repair {
   readonly hints: HintStore
   readonly replicaManager: ReplicaManager
   readonly exchanges: AntiEntropy
+  readonly space: MoveSpace
   readonly transfers: Transfers
   readonly moves: MoveDriver
   readonly backlogs: Backlogs
@@ -116,11 +121,17 @@ export class Repair {
       pauseMs: options.stabilityPauseMs,
       onGap: (partition, peer) => this.exchanges.closeGap(partition, peer),
     })
-    this.transfers = new Transfers({ ...options, isOnResyncList: (partition) => resyncList.has(partition) })
+    const space = new MoveSpace(options)
+    this.space = space
+    this.transfers = new Transfers({ ...options, space, isOnResyncList: (partition) => resyncList.has(partition) })
     const moves = new MoveDriver({
       nodeId: self,
       topology: () => topologyLog.topology,
-      progress: () => ({ ...replicaManager.progress, hasCopiedMuch: this.transfers.hasCopiedMuch }),
+      progress: () => ({
+        ...replicaManager.progress,
+        hasCopiedMuch: this.transfers.hasCopiedMuch,
+        lacksSpace: space.lacking !== undefined,
+      }),
       isAlive,
       change: (apply, done) => topologyLog.change(apply, done),
       send: (to, bytes) => network.send(to, Channel.moves, bytes),

@@ -23,6 +23,9 @@
  * Each chunk waits for the repair budget. A chunk from a congested replica (replica/congestion.ts)
  * costs many times its size, so transfers yield to the requests of clients, but never stop.
  *
+ * A move stops when this node lacks space (move-space.ts). No exchange takes over then, because it
+ * would bring the same data.
+ *
  * The class has no thread: `adopt` and `tick` drive it.
  */
 
@@ -43,6 +46,7 @@ import type { ReplicaCall } from '../replica/replica.ts'
 import type { ReplicaMap } from '../replica/replica-map.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import { type PageChunk, ShardIngest, type UnmergedEntry } from '../replica/shard-ingest.ts'
+import type { MoveSpace } from './move-space.ts'
 import { chunksOf } from './page-chunks.ts'
 import type { RepairBudget } from './repair-budget.ts'
 
@@ -61,6 +65,7 @@ export type TransfersOptions = {
   /** Whether the partition has lost data that is not restored yet. */
   readonly isOnResyncList: (partition: number) => boolean
   readonly budget: RepairBudget
+  readonly space: Pick<MoveSpace, 'lacking' | 'ranOut'>
   /** Durability for buckets that do not set one. */
   readonly durability: Durability
 }
@@ -161,6 +166,7 @@ export class Transfers {
   #lastId = 0
   #isBeginning = false
   #isReady = false
+  #lacksSpace = false
   #isChanged = false
   #isSaving = false
   #nextSaveMs = 0
@@ -230,7 +236,8 @@ export class Transfers {
 
   /** Returns whether a transfer is filling the partition. Exchanges must wait for it. */
   isCopying(partition: number): boolean {
-    return this.#transfers.get(partition)?.cursor !== undefined
+    const transfer = this.#transfers.get(partition)
+    return transfer !== undefined && (transfer.cursor !== undefined || (transfer.isMove && this.#lacksSpace))
   }
 
   #add(partition: number, since: number, isMove: boolean, cursor: TransferCursor | undefined, notBeforeMs = 0): void {
@@ -263,6 +270,9 @@ export class Transfers {
       this.#transfers.delete(partition)
       this.#isChanged = true
     }
+    const { space } = this.#options
+    this.#lacksSpace = this.#transfers.values().some(({ isMove }) => isMove) && space.lacking !== undefined
+    if (this.#lacksSpace) space.ranOut(this.#bytesInEpoch)
     this.#beginSome(nowMs)
     if (this.#isChanged && !this.#isSaving && nowMs >= this.#nextSaveMs) this.#save(nowMs)
   }
@@ -296,7 +306,8 @@ export class Transfers {
    * stream needs fewer requests and writes fewer tables.
    */
   #choose(nowMs: number): readonly Transfer[] {
-    const isDue = ({ isUnderWay, notBeforeMs }: Transfer): boolean => !isUnderWay && notBeforeMs <= nowMs
+    const isDue = ({ isUnderWay, isMove, notBeforeMs }: Transfer): boolean =>
+      !isUnderWay && notBeforeMs <= nowMs && !(isMove && this.#lacksSpace)
     const open = [...this.#transfers.values().filter(({ cursor }) => cursor !== undefined)]
     const sharers = this.#hasMuchData ? RepairLimits.ingestsMax - this.#streams : 1
     const share = Math.ceil(open.filter(isDue).length / sharers)
@@ -307,7 +318,10 @@ export class Transfers {
     const shard = shardOfPartition(open[first]!.partition, count)
     const isApart = ({ isUnderWay, partition }: Transfer): boolean =>
       isUnderWay || shardOfPartition(partition, count) !== shard
-    return upTo(open.slice(first), isApart).filter(isDue).slice(0, Math.min(share, open[first]!.shareMax))
+    // Moves and resyncs share no table, because only a resync may use the headroom.
+    const { isMove, shareMax } = open[first]!
+    const alike = upTo(open.slice(first), isApart).filter((each) => isDue(each) && each.isMove === isMove)
+    return alike.slice(0, Math.min(share, shareMax))
   }
 
   /** Requests the next chunk of a stream. Stores its table if no chunk is left, or its time is up. */
@@ -434,9 +448,19 @@ export class Transfers {
     const areMoves = stream.transfers.every(({ isMove }) => isMove)
     stream.ingest.commit('ingest', Uint8Array.of(Number(areMoves)), (error) => {
       if (error === undefined) this.#merge(stream)
+      else if (areMoves && ['DISK_FULL', 'STORE_FULL'].includes(error.code)) this.#waitForSpace(stream)
       else if (error.code === 'UNPROCESSABLE' && stream.reached.size > 1) this.#split(stream)
       else this.#abort(stream)
     })
+  }
+
+  /** Ends a stream whose table has no space, without counting a failure against its transfers. */
+  #waitForSpace(stream: Stream): void {
+    const { space, clock } = this.#options
+    space.ranOut(this.#bytesInEpoch)
+    for (const transfer of stream.transfers) transfer.notBeforeMs = clock.monotonicMs() + pauseMs
+    stream.reached.clear()
+    this.#abort(stream)
   }
 
   /**

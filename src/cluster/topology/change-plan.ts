@@ -45,8 +45,9 @@ type RiskCode =
   | 'NODE_DOWN'
   /** Planned moves wait for nodes that are down. */
   | 'MOVES_BLOCKED'
-  /** A node would receive more data than its disk has space for. */
+  /** A node would receive more data than its disk has space for, or than its memory can index. */
   | 'DISK_SPACE'
+  | 'MEMORY'
   /** Keys or writes that only this node has are lost with it. */
   | 'DATA_LOSS'
   /** A former member may hand over versions of keys whose tombstones are gone. */

@@ -1,11 +1,21 @@
 /** The transitions that end an eviction. former-members.ts explains what the standings of nodes mean. */
 import { ClusterLimits } from '../../config.ts'
 import { standingOf, withRemoved } from './former-members.ts'
-import { hasSite, isReplaced, memberNamed, nextOf, refusal, type Topology, type TopologyRefusal } from './topology.ts'
+import {
+  type EvictedNode,
+  hasSite,
+  isReplaced,
+  memberNamed,
+  nextOf,
+  refusal,
+  type Topology,
+  type TopologyMember,
+  type TopologyRefusal,
+} from './topology.ts'
 import { changeMembers, type NewMember } from './transitions.ts'
 
 /** Whether a member is being evicted, its site stays, and no other member has taken its place or name. */
-export function canStay(topology: Topology, nodeId: string): boolean {
+function canStay(topology: Topology, nodeId: string): boolean {
   const { members } = topology
   const member = members.find((each) => each.nodeId === nodeId)
   return member?.eviction !== undefined && !isReplaced(members, member) && hasSite(topology, member.site)
@@ -17,21 +27,42 @@ export function cancelEviction(topology: Topology, nodeId: string): Topology | T
   return changeMembers(topology, [{ type: 'stay', nodeId }])
 }
 
+export type ReturningNode = Pick<NewMember, 'nodeId' | 'name' | 'address' | 'acceptor'>
+
+/** Returns the entry with which an evicted node comes back: it has its former site, zone and weight. */
+export function returningEntryOf({ members, evicted }: Topology, self: ReturningNode): NewMember | undefined {
+  const former = [...members, ...evicted].find(({ nodeId }) => nodeId === self.nodeId)
+  return former?.eviction && { ...former, ...self }
+}
+
 /**
- * Lets an evicted node join again, with its former site, zone and weight. If a member has taken its
- * name, or its site is gone, it becomes a removed node instead.
+ * Returns the **successor** of an evicted node: the member that has taken its name, or is taking its
+ * place. For example, db3 has once booted without its volume, and that empty node has replaced it.
+ * The old db3 can come back only by replacing its successor in turn (../healing/decision.ts).
  */
-export function rejoin(
-  topology: Topology,
-  self: Pick<NewMember, 'nodeId' | 'name' | 'address' | 'acceptor'>,
-): Topology | TopologyRefusal {
+export function successorOf(topology: Topology, self: ReturningNode): TopologyMember | undefined {
+  const entry = returningEntryOf(topology, self)
+  if (entry === undefined) return undefined
+  const heir = topology.members.find(({ replaces }) => replaces === self.nodeId)
+  return heir ?? (entry.name === undefined ? undefined : memberNamed(topology.members, entry.name))
+}
+
+/**
+ * Lets an evicted node join again. It becomes a removed node instead if its site is gone, or if it
+ * still has a successor when its time to return is over, because tombstones must not wait for ever.
+ */
+export function rejoin(topology: Topology, self: ReturningNode, nowMs: number): Topology | TopologyRefusal {
+  const cannot = `Cannot let ${self.nodeId} join again`
   const listed = topology.evicted.find(({ nodeId }) => nodeId === self.nodeId)
-  if (listed === undefined) return refusal('NO_CHANGE', `Cannot let ${self.nodeId} join again: it is not evicted`)
-  const { eviction: _, ...former } = listed
-  const joiner = { ...former, ...self }
-  const isTaken = joiner.name !== undefined && memberNamed(topology.members, joiner.name) !== undefined
-  if (isTaken || !hasSite(topology, joiner.site)) return removeFormer(topology, [self.nodeId])
-  return changeMembers(topology, [{ type: 'join', ...joiner }])
+  if (listed === undefined) return refusal('NO_CHANGE', `${cannot}: it is not evicted`)
+  const isTaken = successorOf(topology, self) !== undefined
+  if (isTaken && mayReturn(listed, nowMs)) return refusal('NO_CHANGE', `${cannot}: a member has its name`)
+  if (isTaken || !hasSite(topology, listed.site)) return removeFormer(topology, [self.nodeId])
+  return changeMembers(topology, [{ type: 'join', ...returningEntryOf(topology, self)! }])
+}
+
+function mayReturn({ eviction }: EvictedNode, nowMs: number): boolean {
+  return nowMs < eviction.atMs + ClusterLimits.rejoinMsMax
 }
 
 /** Makes evicted or forgotten nodes removed ones. They may hand over their data, and no tombstone waits for that. */
@@ -49,9 +80,7 @@ export function forgetEvicted(
   nowMs: number,
   isAlive: (nodeId: string) => boolean,
 ): Topology | TopologyRefusal {
-  const evicted = topology.evicted.filter(
-    ({ nodeId, eviction }) => nowMs < eviction.atMs + ClusterLimits.rejoinMsMax || isAlive(nodeId),
-  )
+  const evicted = topology.evicted.filter((node) => mayReturn(node, nowMs) || isAlive(node.nodeId))
   if (evicted.length === topology.evicted.length) return refusal('NO_CHANGE', 'Cannot forget a node: all may return')
   return nextOf(topology, { evicted })
 }

@@ -25,6 +25,9 @@
  * If nothing could move for that same while, joins and removals finish member by member. Otherwise
  * one partition without a majority would keep all later nodes from voting.
  *
+ * A partition whose new replica lacks space stays too. If the space runs out during a wave, the
+ * wave is rolled back at once, which returns the space and lets later changes be planned.
+ *
  * The object has no thread, clock or socket of its own: `receive` and `tick` drive it.
  */
 
@@ -39,6 +42,7 @@ import {
   isMajorityAt,
   type MoveProgress,
   missingOf,
+  receiversOf,
   stageOfMoves,
   unsettledOf,
   workOf,
@@ -84,7 +88,7 @@ export function isDriver({ voters }: Topology, nodeId: string, isAlive: (nodeId:
 }
 
 function isSame(a: MoveProgress | undefined, b: MoveProgress): boolean {
-  return a !== undefined && a.epoch === b.epoch && a.isDone === b.isDone
+  return a !== undefined && a.epoch === b.epoch && a.isDone === b.isDone && a.lacksSpace === b.lacksSpace
 }
 
 export class MoveDriver {
@@ -101,8 +105,8 @@ export class MoveDriver {
   #isChanging = false
   /** Since when the moves in progress have been waiting for a node that does not respond. */
   #silentSinceMs: number | undefined
-  /** A topology in which nothing can move while these nodes are silent. It is not examined again until that changes. */
-  #stuck: { readonly topology: Topology; readonly silent: string } | undefined
+  /** A topology in which nothing can move because of these nodes. It is not examined again until that changes. */
+  #stuck: { readonly topology: Topology; readonly causes: string } | undefined
   /** Since when nothing could move. */
   #stuckSinceMs: number | undefined
 
@@ -187,6 +191,7 @@ export class MoveDriver {
     this.#waveSize.trackMoves(topology, inWave.length, hasCopiedMuch, nowMs)
     const isResponsive = this.#responsiveNodes(topology)
     const siteOf = siteLookupOf(topology)
+    if (concerned.some(this.#needsSpace)) return this.#change((each) => abortMoves(each, wave))
     if (canRollBack(from) && concerned.some((partition) => missingOf(partition, isResponsive, siteOf).length > 0)) {
       this.#silentSinceMs ??= nowMs
       if (nowMs - this.#silentSinceMs >= this.#parameters.abortAfterMs) this.#change((each) => abortMoves(each, wave))
@@ -199,20 +204,21 @@ export class MoveDriver {
   }
 
   /**
-   * Starts the next wave. It contains only partitions that need no silent node, because others
-   * would hold up the whole wave.
+   * Starts the next wave. It contains only partitions that need no silent or full node, because
+   * others would hold up the whole wave.
    */
   #begin(topology: Topology, planned: readonly PartitionState[], nowMs: number): void {
     this.#silentSinceMs = undefined
     const size = this.#waveSize.next(nowMs)
     const isResponsive = this.#responsiveNodes(topology)
     const siteOf = siteLookupOf(topology)
-    const canMove = (partition: PartitionState): boolean => missingOf(partition, isResponsive, siteOf).length === 0
-    const silent = topology.members.flatMap(({ nodeId }) => (isResponsive(nodeId) ? [] : [nodeId])).join()
-    if (this.#stuck?.topology === topology && this.#stuck.silent === silent)
+    const canMove = (partition: PartitionState): boolean =>
+      missingOf(partition, isResponsive, siteOf).length === 0 && !this.#needsSpace(partition)
+    const causes = topology.members.map(({ nodeId }) => [isResponsive(nodeId), this.#lacksSpace(nodeId)]).join()
+    if (this.#stuck?.topology === topology && this.#stuck.causes === causes)
       return this.#finishUnblocked(topology, nowMs)
     const able = [...new Set(planned)].filter(canMove)
-    this.#stuck = able.length === 0 ? { topology, silent } : undefined
+    this.#stuck = able.length === 0 ? { topology, causes } : undefined
     if (able.length > 0) this.#stuckSinceMs = undefined
     if (able.length === 0 || !able.every((partition) => this.#isPassed(partition, isResponsive, siteOf))) return
     this.#change((each) => beginMoves(each, size, canMove))
@@ -222,6 +228,8 @@ export class MoveDriver {
   #finish(topology: Topology): void {
     this.#stuckSinceMs = undefined
     this.#waveSize = new WaveSize()
+    // A node may have lost its space by the time of the next move.
+    this.#reported.clear()
     if (topology.members.some(({ state }) => state !== 'normal')) this.#change(finish)
   }
 
@@ -229,9 +237,16 @@ export class MoveDriver {
     this.#stuckSinceMs ??= nowMs
     if (nowMs - this.#stuckSinceMs < this.#parameters.abortAfterMs) return
     this.#stuckSinceMs = undefined
-    const apply: TopologyChange = (each) => finishUnblocked(each, this.#responsiveNodes(each))
+    const apply: TopologyChange = (each) => {
+      const isResponsive = this.#responsiveNodes(each)
+      return finishUnblocked(each, (nodeId) => isResponsive(nodeId) && !this.#lacksSpace(nodeId))
+    }
     if (!isRefusal(apply(topology))) this.#change(apply)
   }
+
+  readonly #lacksSpace = (nodeId: string): boolean => this.#reported.get(nodeId)?.lacksSpace === true
+
+  readonly #needsSpace = (partition: PartitionState): boolean => receiversOf(partition).some(this.#lacksSpace)
 
   /** Returns a predicate for whether a node responds. Looks up each node once for all partitions. */
   #responsiveNodes({ members }: Topology): (nodeId: string) => boolean {

@@ -17,6 +17,8 @@ export const moveProgressShape = v.object({
   isDone: flag,
   /** Whether the node's transfers have brought much data since it adopted the epoch. */
   hasCopiedMuch: flag,
+  /** Whether the node cannot receive partitions (../repair/move-space.ts). */
+  lacksSpace: flag,
 })
 
 const messageShape = v.variant('type', [
@@ -25,4 +27,4 @@ const messageShape = v.variant('type', [
   v.object({ type: v.literal('response'), progress: moveProgressShape }),
 ])
 
-export const moveCodec = new Codec(3, messageShape)
+export const moveCodec = new Codec(4, messageShape)

@@ -124,6 +124,11 @@ export function isMovingIn({ stage, old, new: added }: PartitionState, nodes: re
   return canRollBack(stage) && nodes.some((node) => added.includes(node) && !old.includes(node))
 }
 
+/** Returns the nodes that a planned or running move has yet to fill. */
+export function receiversOf({ stage, old, new: added }: PartitionState): readonly string[] {
+  return stage === 'stable' || canRollBack(stage) ? added.filter((nodeId) => !old.includes(nodeId)) : []
+}
+
 /** Returns the partition with its move rolled back. */
 export function rolledBack(partition: PartitionState, epoch: number): PartitionState {
   return partition.stage === 'stable' ? partition : atStage(partition, 'stable', epoch)

@@ -82,6 +82,8 @@ class Placing {
   readonly #spread: ZoneSpread
   readonly #shares: ReadonlyMap<string, number>
   readonly #loads = new Map<string, number>()
+  /** The nodes that have kept any replica. */
+  readonly #holders = new Set<string>()
   readonly #hash = new KeyHash(ringSeed)
   readonly #bytes = new Map<string, Uint8Array>()
 
@@ -113,6 +115,7 @@ class Placing {
       }
       this.#kept[partition] = this.lists[partition]!.length
     }
+    for (const [nodeId, load] of this.#loads) if (load > 0) this.#holders.add(nodeId)
   }
 
   walk(): void {
@@ -130,14 +133,16 @@ class Placing {
 
   /**
    * Returns the next node with capacity for a whole replica, else one with capacity for a part of
-   * it, else the one that is least above its share.
+   * it, else the one that is least above its share. Among those with capacity for a part, a new node
+   * comes first, because it may have been added since the others lack space.
    */
   #nextClockwise(partition: number, ring: readonly VirtualNode[], start: number): string {
     let partly: string | undefined
     for (let step = 0; step < ring.length; step++) {
       const { nodeId } = ring[(start + step) % ring.length]!
       const excess = this.#excess(nodeId)
-      if (excess >= -rounding || (partly !== undefined && excess > rounding - 1)) continue
+      const isBetter = partly === undefined || (this.#holders.has(partly) && !this.#holders.has(nodeId))
+      if (excess >= -rounding || (!isBetter && excess > rounding - 1)) continue
       if (!this.#fits(partition, nodeId)) continue
       if (excess <= rounding - 1) return nodeId
       partly = nodeId

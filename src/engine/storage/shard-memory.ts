@@ -24,12 +24,14 @@ export const ControlWord = {
    */
   mayHoldUnsynced: 2,
   /**
-   * 1: the disk has no space for growth. The node thread writes this word and the next three
+   * 1: the disk has no space for growth. The node thread writes this word and the next four
    * (disk-reserve.ts). `diskVersion` changes when writes that wait for space should be retried.
    */
   diskFull: 3,
   diskVersion: 4,
   diskFreeKiB: 5,
+  /** The part of the free space that moves may take (space/headroom.ts). */
+  diskSpareKiB: 6,
   /** 1: compactions must fit into the space that is left. */
   diskLow: 7,
   /**
@@ -87,6 +89,8 @@ export const ControlWord = {
   metrics: 192,
 } as const
 export const controlWords = 384
+/** The words for free space stop at 2 TiB, to fit into an i32. */
+export const controlKiBMax = 0x7fff_ffff
 
 export function shardMetricsOf(control: SharedArrayBuffer): Float64Array {
   return new Float64Array(control, ControlWord.metrics * 4)

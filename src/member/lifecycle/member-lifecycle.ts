@@ -13,12 +13,14 @@
  *      | is in the topology
  *      v
  *   entering ---- reaches its quorums, or 5 s ----> serving
- *      ^                                               | is no longer in the topology
- *      | it was evicted, or an operator adds it        v
- *   removed <---- has no data left ---------------- handingOver <----> forgotten
+ *      ^   ^ is in the topology again                  | is no longer in the topology
+ *      |   |                                           v
+ *      | rejoining <-- was evicted, has no data --- handingOver <----> forgotten
+ *      | an operator adds it                           |
+ *   removed <--------- was removed, has no data -------+
  *
  * What a former member does depends on its standing (cluster/topology/former-members.ts). An
- * evicted one joins again straight from `handingOver`, and a forgotten one waits for an operator.
+ * evicted one joins again by itself, and a forgotten one waits for an operator.
  *
  * A member serves while partitions move to it or away from it (cluster/topology/move-driver.ts).
  * Replacing is joining with another proposal (registration.ts). Every state can end in `stopped`.
@@ -70,7 +72,7 @@ type Entering = { readonly name: 'entering'; readonly untilMs: number; readonly 
 type State =
   | { readonly name: 'starting' | 'seeking' | 'admitted' | 'opening' | 'joining' | 'awaitingApproval' }
   | Entering
-  | { readonly name: 'serving' | 'handingOver' | 'forgotten' | 'removed' | 'stopped' }
+  | { readonly name: 'serving' | 'handingOver' | 'rejoining' | 'forgotten' | 'removed' | 'stopped' }
 export type LifecycleState = State['name']
 
 type Opening = Partial<Pick<ClusterMemberOptions, 'founds' | 'isClusterNew' | 'seeds'>>
@@ -168,7 +170,9 @@ export class MemberLifecycle {
 
   /** Set while the node tries to join in vain. */
   get refusal(): JoinRefusal | undefined {
-    return this.state === 'joining' ? this.#registration.refusalIn(this.member!) : undefined
+    if (this.state === 'joining') return this.#registration.refusalIn(this.member!)
+    const isReturning = this.state === 'rejoining' || (this.state === 'serving' && this.#own?.eviction !== undefined)
+    return isReturning ? this.#registration.returnRefusalIn(this.member!) : undefined
   }
 
   /** Whether another node has a different topology for the current epoch. */
@@ -274,6 +278,8 @@ export class MemberLifecycle {
         return this.#serving(member)
       case 'handingOver':
         return this.#handingOver(member, nowMs)
+      case 'rejoining':
+        return this.#rejoining(member)
       case 'forgotten':
         return this.#forgotten()
       case 'removed':
@@ -385,7 +391,7 @@ export class MemberLifecycle {
     const { nodeId, logger } = this.#options
     const standing = this.standing
     // As a member it delivers its hints just as well.
-    if (standing === 'evicted' && left === 0) return this.#registration.proposeRejoin(member)
+    if (standing === 'evicted' && left === 0) return this.#become({ name: 'rejoining' })
     if (left === 0 && hints.count === 0 && !hints.isLoading) {
       logger.emit('node.handedOver', {})
       return this.#become({ name: 'removed' })
@@ -396,6 +402,15 @@ export class MemberLifecycle {
     }
     const has = `${left} partitions and ${hints.count} writes`
     this.#log.waiting(`this node still has ${has} to hand over to members of its cluster`)
+  }
+
+  /** Proposes this evicted node until the topology has it again, or it is removed. */
+  #rejoining(member: ClusterMember): void {
+    if (this.standing !== 'evicted') return this.#become({ name: 'handingOver' })
+    const { wanted, nodeId } = this.#options
+    const { refusal } = this
+    if (refusal !== undefined) this.#log.waiting(waitsToJoin(wanted.name ?? nodeId, refusal.reason))
+    this.#registration.proposeReturn(member)
   }
 
   /** The members refuse this node's data, until an operator accepts the risks. */

@@ -14,7 +14,13 @@
 import { formatDurationMs } from '../../base/duration.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import type { Outlook } from '../../cluster/healing/healing-report.ts'
-import { cancelEviction, canStay, rejoin } from '../../cluster/topology/evictions.ts'
+import {
+  cancelEviction,
+  type ReturningNode,
+  rejoin,
+  returningEntryOf,
+  successorOf,
+} from '../../cluster/topology/evictions.ts'
 import { withNames } from '../../cluster/topology/member-names.ts'
 import type { ChangeOutcome, TopologyChange } from '../../cluster/topology/proposals.ts'
 import { whyNoMajority } from '../../cluster/topology/silent-voters.ts'
@@ -130,6 +136,10 @@ export class Registration {
     const replaces = other !== undefined && this.#mayTakeOver(member, other) ? other.nodeId : this.#replacedBy(member)
     if (reason === undefined) return undefined
     if (other === undefined || other.nodeId !== replaces) return { reason, replaces, dueInMs: undefined }
+    return this.#pendingTakeOver(member, replaces, reason)
+  }
+
+  #pendingTakeOver(member: ClusterMember, replaces: string, reason: string): JoinRefusal {
     const noMajority = whyNoMajority(member.topology!, member.peers.isAlive)
     const { wait, dueInMs = member.topology!.healAfterMs } = this.#takeOver ?? {}
     return { reason: noMajority ?? reason, replaces, dueInMs: noMajority || wait ? undefined : dueInMs }
@@ -146,7 +156,7 @@ export class Registration {
     const wait = this.#takeOver?.wait
     const outlook = wait
       ? `The new node cannot replace it by itself, because ${wait.why}`
-      : `The new node replaces it by itself, once it has waited for ${formatDurationMs(topology.healAfterMs)}`
+      : `The new node replaces it by itself, once that member has been down for ${formatDurationMs(topology.healAfterMs)}`
     // The cluster would refuse --replaces for the same reason.
     const remedy =
       wait?.reason === 'needsForce'
@@ -159,7 +169,10 @@ export class Registration {
   proposeJoin(member: ClusterMember): void {
     const joiner = { ...this.namedSelf, acceptor: member.topologyLog.acceptor }
     const other = this.#conflictOf(member)
-    if (other !== undefined) return this.#proposeTakeOver(member, other, joiner)
+    if (other !== undefined) {
+      if (this.#mayTakeOver(member, other)) this.#proposeTakeOver(member, other, () => joiner)
+      return
+    }
     const leaver = this.#replacedBy(member)
     // Gossip still calls a member alive that has just died, and the moves would then wait for its data.
     if (leaver !== undefined && member.peers.reachability.isUnconfirmed(leaver)) return
@@ -174,21 +187,21 @@ export class Registration {
     )
   }
 
-  #proposeTakeOver(member: ClusterMember, other: TopologyMember, joiner: NewMember): void {
-    if (!this.#mayTakeOver(member, other) || !this.#beginChange()) return
+  /** `joinerIn` returns this node's entry, or undefined if a later topology no longer lets it take over. */
+  #proposeTakeOver(
+    member: ClusterMember,
+    other: TopologyMember,
+    joinerIn: (topology: Topology) => NewMember | undefined,
+  ): void {
+    if (!this.#beginChange()) return
     const apply: TopologyChange = (before) => {
-      const { outlooks, changes } = member.healer.decideReplacement(before, other.nodeId, joiner)
-      this.#takeOver = outlooks[0]
-      return changeMembers(before, changes)
+      const joiner = joinerIn(before)
+      const decision = joiner && member.healer.decideReplacement(before, other.nodeId, joiner)
+      this.#takeOver = decision?.outlooks[0]
+      return changeMembers(before, decision?.changes ?? [])
     }
     if (isRefusal(apply(member.topology!))) this.#nextChangeMs = this.#options.clock.monotonicMs() + retryMs
     else member.requestChange(apply, (outcome) => this.#endChange(member, outcome))
-  }
-
-  /** Proposes that this node, which was evicted, is a member again. */
-  proposeRejoin(member: ClusterMember): void {
-    const { site: _site, zone: _zone, weight: _weight, ...self } = this.namedSelf
-    this.#propose(member, (before) => rejoin(before, { ...self, acceptor: member.topologyLog.acceptor }))
   }
 
   /** Proposes to take this node off the list of waiting nodes. */
@@ -213,6 +226,43 @@ export class Registration {
     return heir !== undefined && member.isAlive(heir) ? named.nodeId : heir
   }
 
+  // After an eviction.
+
+  #returningSelf(member: ClusterMember): ReturningNode {
+    const { site: _site, zone: _zone, weight: _weight, ...self } = this.namedSelf
+    return { ...self, acceptor: member.topologyLog.acceptor }
+  }
+
+  /** Proposes that this node is a full member again. A successor must have been down for `heal-after` first. */
+  proposeReturn(member: ClusterMember): void {
+    const self = this.#returningSelf(member)
+    const comeBack: TopologyChange = (before) =>
+      this.ownIn(before) ? cancelEviction(before, self.nodeId) : rejoin(before, self, this.#options.clock.epochMs())
+    const successor = successorOf(member.topology!, self)
+    if (successor === undefined) return this.#propose(member, comeBack)
+    const willReplace = !member.isAlive(successor.nodeId) && this.#takeOver?.wait === undefined
+    if (!willReplace && !isRefusal(comeBack(member.topology!))) return this.#propose(member, comeBack)
+    this.#proposeTakeOver(member, successor, (before) =>
+      successorOf(before, self)?.nodeId === successor.nodeId ? returningEntryOf(before, self) : undefined,
+    )
+  }
+
+  /** Returns why this evicted node cannot come back now, if it has a successor. */
+  returnRefusalIn(member: ClusterMember): JoinRefusal | undefined {
+    const topology = member.topology!
+    const successor = successorOf(topology, this.#returningSelf(member))
+    if (successor === undefined) return undefined
+    const problem = `It was evicted, and the member at ${successor.address} has taken its place`
+    const advice = 'To let both be members, start the evicted node with another --name'
+    if (member.isAlive(successor.nodeId))
+      return { reason: `${problem}. ${advice}. Otherwise stop it`, replaces: undefined, dueInMs: undefined }
+    const wait = this.#takeOver?.wait
+    const outlook = wait
+      ? `It cannot replace that member by itself, because ${wait.why}. ${wait.advice}`
+      : `It replaces that member by itself, once that has been down for ${formatDurationMs(topology.healAfterMs)}`
+    return this.#pendingTakeOver(member, successor.nodeId, withNames(`${problem}. ${outlook}`, topology))
+  }
+
   // While it is a member.
 
   /** Fails with DIRECTORY_UNUSABLE if another process uses this node's id at `known`, its address in the topology. */
@@ -232,8 +282,7 @@ export class Registration {
     const { network, wanted } = this.#options
     if (own.address !== network().address) this.#updateAddress(member, own)
     else if (wanted.name !== undefined && wanted.name !== own.name) this.#updateName(member, wanted.name)
-    else if (own.eviction !== undefined && canStay(member.topology!, own.nodeId))
-      this.#propose(member, (before) => cancelEviction(before, own.nodeId))
+    else if (own.eviction !== undefined) this.proposeReturn(member)
   }
 
   #updateAddress(member: ClusterMember, { nodeId, address: known }: TopologyMember): void {

@@ -3,8 +3,8 @@
  * estimates, based on what members hold now.
  */
 
-import { diskRisksOf, replicaBytesOf } from '../../cluster/disk-risks.ts'
 import type { GatheredReports } from '../../cluster/reports.ts'
+import { replicaBytesOf, spaceRisksOf } from '../../cluster/space-risks.ts'
 import { blockedRisks, type ChangePlan, forceRisks, planOf, type Risk } from '../../cluster/topology/change-plan.ts'
 import { explainedWithNames } from '../../cluster/topology/member-names.ts'
 import { durationMsOf } from '../../cluster/topology/move-driver.ts'
@@ -52,7 +52,7 @@ export function planDocument(
   const nodes = plan.nodes
     .map((share) => ({ ...share, bytes: sizeOfReplicas(share.receives) }))
     .sort((a, b) => compareNames(nameOf(a.nodeId), nameOf(b.nodeId)))
-  const risks = [...siteRisks(topology, plan), ...plan.risks, ...diskRisksOf(topology, plan, reports)].map((risk) =>
+  const risks = [...siteRisks(topology, plan), ...plan.risks, ...spaceRisksOf(topology, plan, reports)].map((risk) =>
     explainedWithNames(risk, topology),
   )
   const most = Math.max(0, ...plan.nodes.map(({ receives }) => receives))

@@ -23,9 +23,11 @@ type Situation = {
 }
 
 function evidenceOf({ members }: Topology, { down, siteSize = members.length, report }: Situation): Evidence {
-  const silences = new Map(Object.entries(down).map(([node, downMs]) => [idOf(Number(node)), { downMs, siteSize }]))
-  const silent = [...silences.keys()].map((nodeId) => ({ nodeId, heardAgoMs: undefined }))
-  const plain = { figures: { dataBytes: 1e9, diskFreeBytes: 1e10 }, findings: [], healing: { silent } }
+  const silences = new Map(
+    Object.entries(down).map(([node, downMs]) => [idOf(Number(node)), { downMs, totalMs: downMs, siteSize }]),
+  )
+  const silent = [...silences.keys()].map((nodeId) => ({ nodeId, heardAgoMs: undefined, totalMs: 0 }))
+  const plain = { figures: { dataBytes: 1e9 }, healing: { silent } }
   const up = members.filter(({ nodeId }) => !silences.has(nodeId))
   const reports = new Map(up.map(({ nodeId }) => [nodeId, { ...plain, ...report?.(nodeId) } as unknown as NodeReport]))
   return { silences, reports, nowMs: 5 }
@@ -122,7 +124,10 @@ test('Eviction: waits while another member reaches the node, or has heard from i
   const seenBy = (silent: readonly { nodeId: string; heardAgoMs: number }[]): string[] =>
     verdicts(clusterOf(4), {
       down: { 3: overdueMs },
-      report: (nodeId) => (nodeId === idOf(1) ? { healing: { silent, outlooks: undefined } } : {}),
+      report: (nodeId) =>
+        nodeId === idOf(1)
+          ? { healing: { silent: silent.map((each) => ({ ...each, totalMs: 0 })), outlooks: undefined } }
+          : {},
     })
   assert.deepEqual(seenBy([]), ['stillReached'])
   assert.deepEqual(seenBy([{ nodeId: idOf(3), heardAgoMs: overdueMs - 1 }]), ['stillReached'])
@@ -130,12 +135,25 @@ test('Eviction: waits while another member reaches the node, or has heard from i
 })
 
 test('Eviction: waits while a node lacks the disk space for its part', () => {
-  const withFree = (diskFreeBytes: number): string[] =>
+  const withSpare = (bytes: number, of: 'disk' | 'memory'): string[] =>
     verdicts(clusterOf(4), {
       down: { 3: overdueMs },
-      report: (nodeId) => (nodeId === idOf(1) ? { figures: { dataBytes: 1e9, diskFreeBytes } } : {}),
+      report: (nodeId) => (nodeId === idOf(1) ? { spare: { bytes, of } } : {}),
     })
-  assert.deepEqual([withFree(3e8), withFree(4e8)], [['diskSpace'], ['evicted']])
+  assert.deepEqual([withSpare(3e8, 'disk'), withSpare(3e8, 'memory'), withSpare(4e8, 'disk')].flat(), [
+    'diskSpace',
+    'memory',
+    'evicted',
+  ])
+})
+
+test('Eviction: a new node ends the wait for space, even if no other has any (slow)', () => {
+  const report = (nodeId: string) => (nodeId === idOf(50) ? {} : ({ spare: { bytes: 0, of: 'disk' } } as const))
+  for (const size of [4, 5, 7, 11, 20]) {
+    const joining = changed(clusterOf(size, 1024), [joinOf(50)])
+    for (const dead of [0, 1, 2, 3])
+      assert.deepEqual(verdicts(joining, { down: { [dead]: overdueMs }, report }), ['evicted'], `${dead} of ${size}`)
+  }
 })
 
 test('Eviction: an empty node replaces an overdue member in a cluster of three, unless a zone would be lost', () => {
@@ -147,6 +165,19 @@ test('Eviction: an empty node replaces an overdue member in a cluster of three, 
     'evicted',
     'fewerZones',
   ])
+})
+
+test('Eviction: an empty node that has just started relies on the time that a member has counted', () => {
+  const topology = clusterOf(3)
+  const after = (totalMs: number): string[] => {
+    const healing = { silent: [{ nodeId: idOf(2), heardAgoMs: undefined, totalMs }], outlooks: undefined }
+    const evidence = evidenceOf(topology, {
+      down: { 2: 0 },
+      report: (nodeId) => (nodeId === idOf(1) ? { healing } : {}),
+    })
+    return verdictsOf(decideReplacement(topology, evidence, idOf(2), memberOf(3)))
+  }
+  assert.deepEqual([after(overdueMs - 1), after(overdueMs)].flat(), ['later', 'evicted'])
 })
 
 test('partitionsLackingCopy: counts the partitions of a dead member, also after a new node has joined', () => {

@@ -73,6 +73,7 @@ class Fixture {
     this.clock = before?.clock ?? new SimClock()
     this.catalog = before?.catalog ?? new SimCatalog()
     this.transfers = new Transfers({
+      space: { lacking: undefined, ranOut: () => {} },
       self,
       clock: this.clock,
       crc32,

@@ -1,6 +1,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { cancelEviction, forgetEvicted, rejoin, removeFormer } from '../../../src/cluster/topology/evictions.ts'
+import {
+  cancelEviction,
+  forgetEvicted,
+  rejoin,
+  removeFormer,
+  successorOf,
+} from '../../../src/cluster/topology/evictions.ts'
 import { standingOf } from '../../../src/cluster/topology/former-members.ts'
 import { advanceMoves, beginMoves, missingOf, stageOfMoves } from '../../../src/cluster/topology/moves.ts'
 import { siteLookupOf } from '../../../src/cluster/topology/sites.ts'
@@ -30,13 +36,17 @@ test('Evictions: a node rejoins with its zone and weight, unless its name was ta
   const left = settled(evict(settled(weighted), 3))
   assert.deepEqual(decodeTopology(encodeTopology(left)), left)
   const self = { nodeId: idOf(3), address: 'elsewhere:1' }
-  const back = given(rejoin(left, self))
+  const back = given(rejoin(left, self, 0))
   const { weight, zone, address, state } = back.members.at(-1)!
   assert.deepEqual([weight, zone, address, state, back.evicted], [2, 'z', 'elsewhere:1', 'joining', []])
   const named = given(changeMembers(left, [{ type: 'adjust', nodeId: idOf(0), name: 'db' }]))
-  assert.equal(standingOf(given(rejoin(named, { ...self, name: 'db' })), idOf(3)), 'removed')
+  const [db, endMs] = [{ ...self, name: 'db' }, 1000 + ClusterLimits.rejoinMsMax]
+  assert.equal(successorOf(named, db)?.nodeId, idOf(0))
+  assert.equal(codeOf(rejoin(named, db, endMs - 1)), 'NO_CHANGE')
+  const removed = given(rejoin(named, db, endMs))
+  assert.deepEqual([standingOf(removed, idOf(3)), successorOf(removed, db)], ['removed', undefined])
   // A pod may get the former address of a member that is down.
-  assert.equal(standingOf(given(rejoin(left, { ...self, address: memberOf(0).address })), idOf(3)), 'member')
+  assert.equal(standingOf(given(rejoin(left, { ...self, address: memberOf(0).address }, 0)), idOf(3)), 'member')
 })
 
 test('Evictions: a cancelled one restores the state of the member', () => {
@@ -51,7 +61,7 @@ test('Evictions: what an operator removes stays removed, at any stage', () => {
   assert.equal(codeOf(cancelEviction(removed, idOf(3))), 'NO_CHANGE')
   for (const after of [settled(removed), forceRemove(leaving, idOf(3)), removeFormer(settled(leaving), [idOf(3)])]) {
     assert.equal(standingOf(given(after), idOf(3)), 'removed')
-    assert.equal(codeOf(rejoin(given(after), memberOf(3))), 'NO_CHANGE')
+    assert.equal(codeOf(rejoin(given(after), memberOf(3), 0)), 'NO_CHANGE')
   }
 })
 
@@ -61,7 +71,7 @@ test('Evictions: a member that returns does not bring back a site that an operat
   const leaves = [3, 4, 5].map((node) => ({ type: 'leave', nodeId: idOf(node) }) as const)
   const removed = given(changeMembers(leaving, leaves))
   assert.equal(codeOf(cancelEviction(removed, idOf(6))), 'NO_CHANGE')
-  assert.equal(standingOf(given(rejoin(settled(removed), memberOf(6))), idOf(6)), 'removed')
+  assert.equal(standingOf(given(rejoin(settled(removed), memberOf(6), 0)), idOf(6)), 'removed')
 })
 
 test('Evictions: a node is forgotten after a day unless it is back, or when the list is full', () => {

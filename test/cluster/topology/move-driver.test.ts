@@ -57,7 +57,7 @@ class Drivers {
   #progressOf(nodeId: string): MoveProgress {
     const { epoch } = this.topology
     const isDone = this.isThere(nodeId)
-    return { epoch: isDone ? epoch : epoch - 1, isDone, hasCopiedMuch: this.hasCopiedMuch }
+    return { epoch: isDone ? epoch : epoch - 1, isDone, hasCopiedMuch: this.hasCopiedMuch, lacksSpace: false }
   }
 
   tick(ms = 10): void {
@@ -81,7 +81,9 @@ class Drivers {
 
   get waits(): readonly string[] {
     const { epoch, members } = this.topology
-    const reported = new Map(members.map(({ nodeId }) => [nodeId, { epoch, isDone: true, hasCopiedMuch: false }]))
+    const reported = new Map(
+      members.map(({ nodeId }) => [nodeId, { epoch, isDone: true, hasCopiedMuch: false, lacksSpace: false }]),
+    )
     return waitsOf(this.topology, reported, (nodeId) => !this.silent.has(nodeId))
   }
 }

@@ -24,7 +24,7 @@ function movingAt(stage: Stage): Topology {
 
 const everybody = [0, 1, 2, 3].map(idOf)
 const reportedBy = (epoch: number, isDone: boolean, nodes = everybody): ReadonlyMap<string, MoveProgress> =>
-  new Map(nodes.map((nodeId) => [nodeId, { epoch, isDone, hasCopiedMuch: false }]))
+  new Map(nodes.map((nodeId) => [nodeId, { epoch, isDone, hasCopiedMuch: false, lacksSpace: false }]))
 const isUp = (): boolean => true
 
 test('waitsOf() lists nodes with an old epoch, then nodes that lack data', () => {

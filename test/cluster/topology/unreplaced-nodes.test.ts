@@ -46,7 +46,7 @@ test('Unreplaced nodes: each node that joins takes one place, unless it dies hal
   assertLacks(joining, 5)
   assertLacks(settled(joining), 5)
   assertLacks(change(joining, evictionOf(6, 6, true)), 4, 5)
-  assertLacks(settled(given(rejoin(twoOfSixEvicted(), memberOf(5)))), 4)
+  assertLacks(settled(given(rejoin(twoOfSixEvicted(), memberOf(5), 0))), 4)
 })
 
 test('Unreplaced nodes: a node that joined before the eviction counts, but only once', () => {

@@ -16,11 +16,11 @@ test('A plan warns if the disk of a node that would get data is full or too smal
     const plan = planDocument({ topology, reports, isAlive: () => true, bytesPerSecond: 1000 }, [joinOf(9)])
     return JSON.stringify(plan['risks'])
   }
-  const findings = [{ kind: 'diskFull', detail: '', tag: undefined, sinceMs: 0 }]
-  assert.match(risksWith({ figures: { diskFreeBytes: 0 }, findings }), /DISK_SPACE.*its disk is full/)
-  assert.match(risksWith({ figures: { diskFreeBytes: 2 ** 20 } }), /DISK_SPACE.*1 MiB free/)
-  assert.equal(risksWith({ figures: { diskFreeBytes: 2 ** 40 } }), '[]')
-  assert.equal(risksWith({ figures: { diskFreeBytes: 0 } }), '[]', 'The free space is unknown')
+  assert.match(risksWith({ spare: { bytes: 0, of: 'disk' } }), /DISK_SPACE.*MiB, but clients need the rest of its disk/)
+  assert.match(risksWith({ spare: { bytes: 2 ** 20, of: 'disk' } }), /DISK_SPACE.*only 1 MiB fit/)
+  assert.match(risksWith({ spare: { bytes: 2 ** 20, of: 'memory' } }), /MEMORY.*memory for table indexes/)
+  assert.equal(risksWith({ spare: { bytes: 2 ** 40, of: 'disk' } }), '[]')
+  assert.equal(risksWith({ spare: { bytes: Infinity, of: 'disk' } }), '[]', 'The free space is unknown')
 })
 
 /** Returns the plan for the loss of east, which has only node 0. */

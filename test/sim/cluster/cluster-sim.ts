@@ -24,6 +24,7 @@ import { lowerLimits } from '../../support/limits.ts'
 import { BoundsOracle } from './checkers/bounds-oracle.ts'
 import { Evictions } from './checkers/evictions.ts'
 import { checkFinally, exchangePauseMs } from './checkers/final-checks.ts'
+import { SpaceWaits } from './checkers/headroom.ts'
 import { type Clocks, History, HistoryViolation, type Observation } from './checkers/history.ts'
 import { Observer, offsetsOf, partitionOf, valuesOf } from './checkers/observer.ts'
 import { TraceHash } from './checkers/trace-hash.ts'
@@ -88,6 +89,7 @@ export class ClusterSim {
   readonly faults: ClusterFaults
   readonly observer: Observer = new Observer(this)
   readonly #evictions = new Evictions()
+  readonly #spaceWaits = new SpaceWaits()
   readonly #hash = new TraceHash()
   /** Faults and load are over. */
   isHealed = false
@@ -242,6 +244,7 @@ export class ClusterSim {
 
   #watchEvictions(): void {
     this.#evictions.note(this.latestTopology)
+    this.#spaceWaits.check(this.nodes, this.events.nowMs)
     this.events.after(evictionsWatchMs, () => this.#watchEvictions())
   }
 

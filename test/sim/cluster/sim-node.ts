@@ -21,6 +21,7 @@ import { Limits } from '../../../src/config.ts'
 import type { Shard } from '../../../src/engine/shard/shard.ts'
 import { sizeOfLargestRecord } from '../../../src/engine/storage/log/log-control.ts'
 import { ControlWord } from '../../../src/engine/storage/shard-memory.ts'
+import { spareSpaceOf } from '../../../src/engine/storage/space/headroom.ts'
 import type { Catalog, Clock } from '../../../src/env.ts'
 import type { LifecycleOptions, MemberResources } from '../../../src/member/lifecycle/lifecycle-options.ts'
 import { MemberLifecycle, topologyAtStart } from '../../../src/member/lifecycle/member-lifecycle.ts'
@@ -32,6 +33,7 @@ import { plainLogger } from '../../support/event-log.ts'
 import { SimShards } from '../sim-shards.ts'
 import type { BoundsOracle } from './checkers/bounds-oracle.ts'
 import { forceFlush } from './cold-keys.ts'
+import { DiskLimit } from './disk-limit.ts'
 import { simRecordOf } from './lifecycle/sim-record.ts'
 import { giveMemory, takeMemory } from './shard-memories.ts'
 import { SimMachine } from './sim-machine.ts'
@@ -47,11 +49,10 @@ const inspectMs = 1000
 /** The longest tick interval that a node allows. It is short enough for readable transcripts. */
 const tickMs = 100
 const steadyTickMs = 50
-const noDescription: Omit<NodeDescription, 'clusterVersions'> = {
+const noDescription: Omit<NodeDescription, 'clusterVersions' | 'figures'> = {
   version: '',
   url: undefined,
   redis: undefined,
-  figures: {},
   isStarting: false,
   findings: [],
   impaired: { offline: [], full: [], resyncing: [] },
@@ -59,6 +60,9 @@ const noDescription: Omit<NodeDescription, 'clusterVersions'> = {
   samples: undefined,
   events: undefined,
 }
+
+const dataBytesOf = ({ shard }: ShardThread): number =>
+  shard === undefined ? 0 : shard.store.live.bytes + shard.store.tables.fileBytes
 
 /** State that lives as long as the process. */
 export type Run = {
@@ -79,6 +83,7 @@ export class SimNode extends SimMachine {
     planIteration: () => this.#planIteration(),
     whenAwake: (run, action) => this.#whenAwake(run, action),
   })
+  readonly diskLimit = new DiskLimit(this.disk, 8 * this.#shardHost.memoryPlan.segmentBytes)
   #settledBefore: Counts = {}
   #confirmedBefore: Counts = {}
   /** Changes apply at the next start. */
@@ -225,7 +230,13 @@ export class SimNode extends SimMachine {
       ...common,
       crc32,
       random: this.random.fork(`node ${this.starts}`),
-      describe: () => ({ ...noDescription, ...this.options.host?.describe(), clusterVersions: version.describe() }),
+      describe: () => ({
+        ...noDescription,
+        ...this.options.host?.describe(),
+        clusterVersions: version.describe(),
+        figures: { dataBytes: dataBytesOf(thread) },
+      }),
+      spareSpace: () => spareSpaceOf([new Int32Array(thread.memory.control)]),
       isStalled: () => this.diskHealth.isStalled,
       time,
       directoryId: this.directoryId,
@@ -500,6 +511,7 @@ export class SimNode extends SimMachine {
         this.clock.advanceTo(this.options.events.nowMs)
         this.#shardHost.onThread(this.#shardHost.tick)
         this.sampleDisk()
+        this.diskLimit.publish(run.thread.memory.control, events.nowMs)
         run.lifecycle.tick(run.pauses.tick())
         this.#planIteration()
       }

@@ -1,4 +1,5 @@
 /** Opens and restarts the shard of a simulated node, and runs its jobs and reads. */
+
 import assert from 'node:assert/strict'
 import type { SunwiseError } from '../../../src/base/errors.ts'
 import { appliersOf } from '../../../src/buckets/appliers.ts'
@@ -10,6 +11,7 @@ import { isRetired, type KnownBuckets, retiresMore } from '../../../src/engine/s
 import { ControlWord, type ShardMemory, ShardState } from '../../../src/engine/storage/shard-memory.ts'
 import { ShardReader } from '../../../src/engine/storage/shard-reader.ts'
 import type { ShardStoreOptions } from '../../../src/engine/storage/store.ts'
+import type { Chunk } from '../../../src/engine/storage/tables/ingest.ts'
 import { TableFinder, type TableFinderOptions } from '../../../src/engine/storage/tables/reads/table-finder.ts'
 import { commitTables, loadTables, strayFiles } from '../../../src/engine/storage/tables/table-catalog.ts'
 import type { JobWorld } from '../../../src/env.ts'
@@ -18,6 +20,7 @@ import { zstd } from '../../../src/os/native-codecs.ts'
 import { matchesData } from '../../engine/storage/partitions/partition-scan.ts'
 import { crc32, logSecret, tableJobs } from '../../support/engine/sim-store.ts'
 import { SimJobs } from '../sim-jobs.ts'
+import { acceptChunks } from './checkers/headroom.ts'
 import { addFalsePositives } from './cold-keys.ts'
 import { giveMemory, type MemoryPlan, takeMemory } from './shard-memories.ts'
 import { tablesDirectory } from './sim-machine.ts'
@@ -153,6 +156,7 @@ export class SimShardHost {
         },
       },
     )
+    this.#node.diskLimit.publish(memory.control, this.#node.options.events.nowMs)
     let failure: SunwiseError | undefined
     let isRecovered = false
     shard.store.recover(
@@ -260,9 +264,16 @@ export class SimShardHost {
     disk.makeDirectoryNow(tablesDirectory)
     for (const name of strayFiles(catalog, disk, tablesDirectory)) disk.removeNow(`${tablesDirectory}/${name}`)
     const starts = this.#node.starts
+    const checks = new WeakMap<object, (tableBytes: number) => void>()
     const kinds = Object.entries(tableJobs).map(([kind, job]) => [
       kind,
-      (input: never, world: JobWorld) => this.#node.reads.as('background', () => job(input, world)),
+      (input: never, world: JobWorld) => {
+        const { usedBytes } = disk
+        const output = this.#node.reads.as('background', () => job(input, world))
+        checks.get(input)?.(disk.usedBytes - usedBytes)
+        this.#node.diskLimit.publish(this.#threads.run()!.thread.memory.control, events.nowMs)
+        return output
+      },
     ])
     const jobs: SimJobs = new SimJobs(disk, Object.fromEntries(kinds), () =>
       events.after(this.#node.random.fraction() * jobMsMax, () => {
@@ -275,7 +286,13 @@ export class SimShardHost {
     this.#jobs = jobs
     return {
       directory: tablesDirectory,
-      jobs,
+      jobs: {
+        run: (kind, input, done) => {
+          const ingest = input as { readonly chunks: readonly Chunk[] }
+          if (kind === 'ingest') checks.set(ingest, acceptChunks(this.#node, ingest.chunks))
+          jobs.run(kind, input, done)
+        },
+      },
       random: this.#node.random.fork(`tables ${starts}`),
       codec: zstd,
       ...loadTables(catalog, 0, { firstPartition: 0, endPartition: Limits.partitions }),

@@ -57,7 +57,10 @@ export type IngestingStore = PartitionedStore & {
   readonly partitions: ShardPartitions
   readonly purger: { isInLog(partition: number): boolean }
   readonly topics: { reset(): void }
-  readonly budget: { refusalOfTable(): SunwiseError | undefined }
+  readonly budget: {
+    refusalOfTable(): SunwiseError | undefined
+    refusalOfMove(entryBytes: number): SunwiseError | undefined
+  }
   /** Whether a flush is in progress or about to begin. */
   readonly wantsFlush: boolean
   commit(): void
@@ -269,7 +272,8 @@ export class Ingests {
     const { tables, budget, log } = this.#store
     const ingest = this.#ingests.values().find(({ phase }) => phase === 'waiting')
     if (ingest === undefined) return
-    const refusal = log.failure ?? (this.#isCurrent(ingest) ? budget.refusalOfTable() : interrupted())
+    const noSpace = ingest.isMove ? budget.refusalOfMove(ingest.used) : budget.refusalOfTable()
+    const refusal = log.failure ?? (this.#isCurrent(ingest) ? noSpace : interrupted())
     if (refusal !== undefined) return this.#fail(ingest, refusal)
     const pauseMs = (pauseMsMax * (tables.debt - debtEasy)) / (1 - debtEasy)
     if (this.#store.wantsFlush || tables.debt >= 1 || this.#nowMs < this.#writtenMs + pauseMs) return

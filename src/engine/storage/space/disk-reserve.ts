@@ -18,7 +18,7 @@ import type { SunwiseError } from '../../../base/errors.ts'
 import { StorageLimits } from '../../../config.ts'
 import type { Disk } from '../../../env.ts'
 import { fileSizeOf } from '../files.ts'
-import { ControlWord } from '../shard-memory.ts'
+import { ControlWord, controlKiBMax } from '../shard-memory.ts'
 import { DiskSpace } from './disk-space.ts'
 
 export type DiskReserveOptions = {
@@ -83,6 +83,11 @@ export class DiskReserve {
   /** Whether compactions must fit into the free space. */
   get isLowOnSpace(): boolean {
     return this.#space.isLowOnSpace(this.freeBytes)
+  }
+
+  /** The part of the free space that moves may take. */
+  get spareBytes(): number {
+    return this.#space.spareBytes(this.freeBytes)
   }
 
   /** Size of the reserve, or 0 if there is none. */
@@ -187,11 +192,13 @@ export class DiskReserve {
   }
 }
 
+type DiskState = Pick<DiskReserve, 'isFull' | 'isLowOnSpace' | 'version' | 'freeBytes' | 'spareBytes'>
+
 /** Writes the state of the disk into the control block of a shard. */
-export function writeDiskState(control: Int32Array, reserve: DiskReserve): void {
-  const { isFull, isLowOnSpace, version, freeBytes } = reserve
-  // Capped at 2 TiB, to fit into an i32.
-  Atomics.store(control, ControlWord.diskFreeKiB, Math.min(0x7fff_ffff, Math.floor(freeBytes / 1024)))
+export function writeDiskState(control: Int32Array, state: DiskState): void {
+  const { isFull, isLowOnSpace, version, freeBytes, spareBytes } = state
+  Atomics.store(control, ControlWord.diskSpareKiB, Math.min(controlKiBMax, Math.floor(spareBytes / 1024)))
+  Atomics.store(control, ControlWord.diskFreeKiB, Math.min(controlKiBMax, Math.floor(freeBytes / 1024)))
   Atomics.store(control, ControlWord.diskLow, isLowOnSpace ? 1 : 0)
   Atomics.store(control, ControlWord.diskFull, isFull ? 1 : 0)
   Atomics.store(control, ControlWord.diskVersion, version | 0)

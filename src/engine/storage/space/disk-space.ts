@@ -32,6 +32,11 @@ export type ReserveAction = 'release' | 'allocate' | undefined
 
 /** `highBytes` as a multiple of `lowBytes`. */
 const highShare = 1.5
+/**
+ * The headroom (headroom.ts) as a multiple of `lowBytes`. Above `lowBytes` itself, one share is for
+ * the compactions that follow a move, and one for the writes of clients.
+ */
+const headroomShare = 3
 /** A node with less data has no reserve. */
 const dataBytesMin = 2 ** 20
 const backoffMs = { first: 1_000, max: 30_000 } as const
@@ -73,6 +78,16 @@ export class DiskSpace {
     return this.isFull || freeBytes < lowSpaceFactor * this.lowBytes
   }
 
+  /** Returns the part of `freeBytes` that moves may take. */
+  spareBytes(freeBytes: number): number {
+    return Math.max(0, freeBytes - this.#missingBytes - headroomShare * this.lowBytes)
+  }
+
+  /** The part of the reserve that is not on the disk yet. */
+  get #missingBytes(): number {
+    return this.#isWithoutReserve ? 0 : this.reserveBytes - this.allocatedBytes
+  }
+
   /** Handles a DISK_FULL error. Growth is refused, even if some space remains. */
   onDiskFull(nowMs: number): void {
     if (!this.isFull) {
@@ -90,7 +105,7 @@ export class DiskSpace {
    * `disableReserve`.
    */
   update(freeBytes: number, nowMs: number, dataBytes = Number.POSITIVE_INFINITY): ReserveAction {
-    const missingBytes = this.#isWithoutReserve ? 0 : this.reserveBytes - this.allocatedBytes
+    const missingBytes = this.#missingBytes
     const availableBytes = freeBytes - missingBytes
     if (availableBytes < this.lowBytes) this.isFull = true
     this.wantedBytes = this.isFull ? this.reserveBytes : Math.min(this.reserveBytes, reserveBytesFor(dataBytes))

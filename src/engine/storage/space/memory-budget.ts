@@ -3,7 +3,9 @@
  * filters and the data of lists share one budget. Some segments are reserved, so that deletes and
  * the recycler always find space. Table caches get what is left over.
  */
+
 import { SunwiseError } from '../../../base/errors.ts'
+import { RepairLimits, StorageLimits } from '../../../config.ts'
 import type { CommitLog } from '../log/commit-log.ts'
 import type { Arena } from '../memory/arena.ts'
 import type { HashIndex } from '../memory/hash-index.ts'
@@ -12,6 +14,7 @@ import { ControlWord, type ShardMemory } from '../shard-memory.ts'
 import { indexBytesMax, memoryMiBFor } from '../tables/table-memory.ts'
 import type { Tables } from '../tables/tables.ts'
 import { type FlushedStore, type Flusher, growthReserve } from './flusher.ts'
+import { spareDiskBytesOf, tableBytesFor } from './headroom.ts'
 import type { Recycler } from './recycler.ts'
 import { WriteThrottle } from './write-throttle.ts'
 
@@ -195,6 +198,19 @@ export class MemoryBudget {
   refusalOfTable(): SunwiseError | undefined {
     if (this.isDiskFull) return new SunwiseError('DISK_FULL', 'Cannot store a table: the disk is full; free space')
     return this.isFullOfTables ? this.fullOfTables() : undefined
+  }
+
+  /** Like `refusalOfTable`, for a move, which must also leave the headroom (headroom.ts). */
+  refusalOfMove(entryBytes: number): SunwiseError | undefined {
+    // Other shards may be writing such a table at the same time.
+    const writers = Math.min(this.#options.shards, RepairLimits.ingestsMax)
+    if (writers * tableBytesFor(entryBytes) > spareDiskBytesOf(this.#control))
+      return new SunwiseError('DISK_FULL', 'Cannot store moved data: clients need the rest of the disk; free space')
+    if (this.indexShare < StorageLimits.tableIndexWarnShare) return undefined
+    return new SunwiseError(
+      'STORE_FULL',
+      'Cannot store moved data: clients need the rest of the memory; raise --memory',
+    )
   }
 
   /** Why growth is refused now, for readiness checks and metrics. Undefined if it is not. */

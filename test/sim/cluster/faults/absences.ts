@@ -127,6 +127,7 @@ export class Absences implements Disposable {
       if (victim.isUp) victim.kill()
     }
     yield* this.#until(() => this.#isOut)
+    if (sim.options.faults.includes('smallDisk')) sharedFaults.smallDisk.strike(sim, this.#random.pick(sim.nodes))
     this.#beginStage()
   }
 

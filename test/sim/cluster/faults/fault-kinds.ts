@@ -85,7 +85,10 @@ export const blackoutKinds = ['blackout'] as const
  * their data then show it. Use it together with `rollback`.
  */
 export const rareKinds = ['allBusy', 'badChunks', 'unseenRollback'] as const
+/** For seconds, a disk has space for the writes of clients, but little or none for moves. */
+export const smallDiskKinds = ['smallDisk'] as const
 export type FaultKind = (
+  | typeof smallDiskKinds
   | typeof rareKinds
   | typeof idlePartitionKinds
   | typeof absenceKinds

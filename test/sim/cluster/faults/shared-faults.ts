@@ -97,14 +97,23 @@ const diskFaults = {
     },
   },
   diskFull: {
-    strike: ({ random, events }, { disk }) => {
+    strike: ({ random, events }, { disk, diskLimit }) => {
       disk.capacityBytes = disk.usedBytes + random.below(4096)
       events.after(random.fraction() * 3000, () => {
-        disk.capacityBytes = Number.POSITIVE_INFINITY
+        disk.capacityBytes = diskLimit.capacityBytes
       })
     },
     end: ({ nodes }) => {
-      for (const { disk } of nodes) disk.capacityBytes = Number.POSITIVE_INFINITY
+      for (const { disk, diskLimit } of nodes) disk.capacityBytes = diskLimit.capacityBytes
+    },
+  },
+  smallDisk: {
+    strike: ({ random, events }, { diskLimit }) => {
+      diskLimit.leave(random.pick([-16, 0, 8, 24, 64]) * 1024)
+      events.after(random.fraction() * 20_000, () => diskLimit.lift())
+    },
+    end: ({ nodes }) => {
+      for (const { diskLimit } of nodes) diskLimit.lift()
     },
   },
   diskError: {

@@ -189,3 +189,30 @@ test('Healing: hints for a dead member do not keep a node from leaving (slow)', 
   cluster.until('it has handed over its data', () => leaver.state === 'removed')
   for (const index of writes.keys()) assert.equal(cluster.wait(first.has(`hinted${index}`)).result, true)
 })
+
+test('Healing: a node whose volume is back replaces the empty node, which is evicted and may do the same (slow)', () => {
+  using cluster = new UnattendedCluster('volumes')
+  const [first, second, node] = cluster.begin(plain(3)) as Four
+  cluster.stop(node)
+  const empty = cluster.launch({ name: node.wanted.name, address: node.address })
+  cluster.settle([first, second, empty])
+  for (const [stopped, started] of [
+    [empty, node],
+    [node, empty],
+  ] as const) {
+    cluster.stop(stopped)
+    cluster.resume(started)
+    cluster.pass(0.8 * healAfterMs)
+    assert.equal(cluster.standingOf(started), 'evicted')
+    assert.equal(started.sim.lifecycle.refusal?.replaces, stopped.nodeId)
+    cluster.settle([first, second, started])
+    assert.equal(cluster.standingOf(stopped), 'evicted')
+  }
+
+  cluster.stop(empty)
+  cluster.resume(node)
+  cluster.until('it waits', () => node.state === 'rejoining')
+  assert.ifError(cluster.wait(first.change({ type: 'remove', nodeIds: [node.nodeId], force: false })).error)
+  cluster.expectWait('tooFewNodes')
+  assert.equal(cluster.standingOf(node), 'removed', 'A removed node replaces nobody')
+})

@@ -8,12 +8,15 @@ import assert from 'node:assert/strict'
 import type { WaitReason } from '../../../../src/cluster/healing/healing-report.ts'
 import { withBucket } from '../../../../src/cluster/topology/buckets.ts'
 import { standingOf } from '../../../../src/cluster/topology/former-members.ts'
+import { receiversOf, unsettledOf } from '../../../../src/cluster/topology/moves.ts'
 import type { TopologyChange } from '../../../../src/cluster/topology/proposals.ts'
 import { changeHealAfter, changeMetadata } from '../../../../src/cluster/topology/transitions.ts'
 import { ClusterLimits } from '../../../../src/config.ts'
 import { FrameKind } from '../../../../src/engine/frames/frame.ts'
+import { toBytes } from '../../../support/bytes.ts'
 import { lowerLimits } from '../../../support/limits.ts'
 import { Evictions, evictedIn } from '../checkers/evictions.ts'
+import { SpaceWaits, spaceWaitsOf } from '../checkers/headroom.ts'
 import { TraceHash } from '../checkers/trace-hash.ts'
 import { type Flags, LifecycleCluster, type LifecycleNode } from '../lifecycle/lifecycle-cluster.ts'
 import { hasKind } from '../packets.ts'
@@ -63,6 +66,7 @@ export class UnattendedCluster extends LifecycleCluster {
   /** By node: since when it is away, and when it was last away for `heal-after`. */
   readonly #absences = new Map<LifecycleNode, { sinceMs: number; overdueAtMs: number }>()
   readonly #evictions = new Evictions()
+  readonly #spaceWaits = new SpaceWaits()
 
   constructor(seed: string, options: UnattendedOptions = { length: 'short', losesMachines: true }) {
     super(seed)
@@ -134,6 +138,21 @@ export class UnattendedCluster extends LifecycleCluster {
     this.pass(1000)
   }
 
+  /** Writes values of 2 KiB to all replicas, so that a move needs space. Call it before any fault. */
+  load(count: number, prefix = 'load'): void {
+    const node = this.servingNode()
+    const bucket = node.sim.node.bucket(this.topology!.buckets.find(({ name }) => name === 'default')!.id)!
+    for (let index = 0; index < count; index++) {
+      const write = {
+        op: 'put',
+        key: toBytes(prefix + index),
+        value: new Uint8Array(2048),
+        options: { w: 'all' },
+      } as const
+      assert.ifError(this.wait(node.request((done) => node.router().mutate(bucket, write, done))).error)
+    }
+  }
+
   /** Changes the quiet keys at one node, as its clients do while it is cut off. */
   editAt({ sim }: LifecycleNode): void {
     for (const each of this.clients) each.editAt(sim, 'one')
@@ -157,6 +176,7 @@ export class UnattendedCluster extends LifecycleCluster {
     for (const each of this.clients) each.check()
     assert.ok(this.violations.length === 0, this.violations[0])
     for (const { sim } of running) sim.checkTrees()
+    for (const { sim } of running) assert.ok(!sim.diskLimit.wasFull, `headroom: ${sim.name} has refused clients`)
     for (const { failure } of this.nodes) assert.ifError(failure)
   }
 
@@ -260,9 +280,24 @@ export class UnattendedCluster extends LifecycleCluster {
     assert.ok(reasons.includes(reason), `unexplained: the cluster waits for [${reasons}], and not for ${reason}`)
   }
 
+  /** Waits until all partitions have moved, except those whose new replica says that it lacks space. */
+  untilMovesWaitForSpace(): void {
+    const lacksSpace = (id: string): boolean =>
+      spaceWaitsOf(this.nodes.find(({ nodeId }) => nodeId === id)!.sim).receiving
+    this.until(
+      'the moves end, or wait for space',
+      () =>
+        this.topology!.wave === 0 && unsettledOf(this.topology!).every((each) => receiversOf(each).some(lacksSpace)),
+    )
+  }
+
   #watch(): void {
     const { nowMs } = this.events
     this.events.after(watchMs, () => this.#watch())
+    this.#spaceWaits.check(
+      this.nodes.map(({ sim }) => sim),
+      nowMs,
+    )
     const cut = new Set([...this.#cuts].flat(2))
     for (const node of this.nodes) {
       const absence = this.#absences.get(node) ?? { sinceMs: nowMs, overdueAtMs: Number.NEGATIVE_INFINITY }

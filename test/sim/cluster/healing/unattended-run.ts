@@ -4,11 +4,13 @@
  * members, and with every key as its clients were promised (bucket-clients.ts). The seeds
  * `heal-short-N` have fewer operations and faults, for tests.
  */
+
 import assert from 'node:assert/strict'
 import { isDriver } from '../../../../src/cluster/topology/move-driver.ts'
 import { blockedMovesOf } from '../../../../src/cluster/topology/moves.ts'
 import { changeReplicationFactor } from '../../../../src/cluster/topology/transitions.ts'
 import { lowerLimits } from '../../../support/limits.ts'
+import { spaceWaitsOf } from '../checkers/headroom.ts'
 import { HistoryViolation } from '../checkers/history.ts'
 import type { ClusterSimResult } from '../cluster-sim.ts'
 import type { Flags, LifecycleNode } from '../lifecycle/lifecycle-cluster.ts'
@@ -26,13 +28,14 @@ const twoSites = (east: number, west: number): Flags[] => [
 ]
 
 /** Founds a cluster with short faults, at times with a second site. Returns a node of a site of `size` nodes. */
-function victimAmong(run: UnattendedCluster, size: number): LifecycleNode {
+function victimAmong(run: UnattendedCluster, size: number, loadedKeys = 0): LifecycleNode {
   const { random } = run
   const site = random.chance(1, 4) ? random.pick(['east', 'west']) : undefined
   const nodes = run.foundWith(
     site === undefined ? plain(size) : site === 'east' ? twoSites(size, 3) : twoSites(3, size),
   )
   const victim = random.pick(nodes.filter(({ wanted }) => wanted.site === site))
+  run.load(loadedKeys)
   run.faults.begin(victim.sim, faultsMax[run.options.length])
   run.startClients()
   return victim
@@ -53,6 +56,28 @@ function leaveWithOwnWrites(run: UnattendedCluster, node: LifecycleNode): void {
 
 function untilRebuilt(run: UnattendedCluster, node: LifecycleNode): void {
   run.until(`${node.sim.name} has left`, () => run.standingOf(node) !== 'member')
+}
+
+/** Limits the disks of some other nodes in a node's site. Each gets one of these amounts of spare KiB. */
+function limitDisksNear(run: UnattendedCluster, node: LifecycleNode, spareKiB: readonly number[]): LifecycleNode[] {
+  const near = run.running.filter((other) => other !== node && other.wanted.site === node.wanted.site)
+  const limited = run.random.shuffle(near).slice(run.random.below(near.length))
+  for (const { sim } of limited) sim.diskLimit.leave(1024 * run.random.pick(spareKiB))
+  run.note(`the disks of ${limited.map(({ sim }) => sim.name)} are nearly full`)
+  return limited
+}
+
+/** Restarts one of the nodes that lack space. Then follows one of the two pieces of advice in the status. */
+function provideSpace(run: UnattendedCluster, limited: readonly LifecycleNode[]): void {
+  if (run.random.chance(1, 2)) run.resume(limited[0]!)
+  run.pass(run.random.pick([0, 3000, 2 * healAfterMs]))
+  if (run.random.chance(1, 2)) run.launch({ site: limited[0]!.wanted.site })
+  else for (const { sim } of limited) sim.diskLimit.lift()
+}
+
+/** Starts the machine of a stopped node without its volume, which makes it an empty node. */
+function bootEmpty(run: UnattendedCluster, { wanted: { site, name }, address }: LifecycleNode): LifecycleNode {
+  return run.launch({ site, ...run.random.pick<Flags>([{ name, address }, { name, address }, { name }, { address }]) })
 }
 
 const stories = {
@@ -113,6 +138,46 @@ const stories = {
     run.resume(second)
   },
 
+  /** A health check restarts the empty node before `heal-after` is over. Another member may be down meanwhile. */
+  restartsWhileWaiting(run) {
+    const { random } = run
+    const isOutage = random.chance(1, 3)
+    const [dead, absent] = isOutage ? random.shuffle(run.begin(plain(5))) : [victimAmong(run, 3)]
+    run.destroy(dead!)
+    if (absent !== undefined) run.stop(absent)
+    const heir = bootEmpty(run, dead!)
+    for (let starts = 1; !heir.isIn(run.topology); starts++) {
+      assert.ok(starts < 40, `stuck: ${heir.sim.name} never replaces ${dead!.sim.name}`)
+      run.resume(heir)
+      run.pass(random.between(0.4 * healAfterMs, 0.8 * healAfterMs))
+    }
+    if (absent !== undefined) run.resume(absent)
+  },
+
+  // Disks are nearly full.
+
+  /** The data of the dead node would fit, but clients could then no longer write. */
+  smallDisks(run) {
+    const node = victimAmong(run, 4, 400)
+    const limited = limitDisksNear(run, node, [-32, 0, 32])
+    run.destroy(node)
+    run.until(
+      'it is overdue',
+      () => run.nodes.some(({ sim }) => spaceWaitsOf(sim).evicting) || run.evictions.length > 0,
+    )
+    run.expectWait()
+    provideSpace(run, limited)
+  },
+  /** Other files take the space after the eviction was decided. */
+  disksFill(run) {
+    const node = victimAmong(run, run.random.pick([4, 5]), 400)
+    run.destroy(node)
+    run.untilEvicted(node)
+    const limited = limitDisksNear(run, node, [0, 32, 64, 128])
+    run.untilMovesWaitForSpace()
+    provideSpace(run, limited)
+  },
+
   // Machines return.
 
   /** A node returns with degraded writes and edits of deleted keys: during the rebuild, or after it. */
@@ -153,7 +218,7 @@ const stories = {
     const most = (run.events.nowMs - beganMs) / healAfterMs
     assert.ok(run.evictions.length <= most, `evicted: ${run.evictions.length} times in ${most} periods`)
   },
-  /** An empty node has taken its name. It hands over its writes, and stays out. */
+  /** An empty node has taken its name. It hands over its writes, and stays out while that node runs. */
   losesItsName(run) {
     const node = victimAmong(run, run.random.pick([3, 4]))
     leaveWithOwnWrites(run, node)
@@ -161,9 +226,37 @@ const stories = {
     run.until('the new node has its name', () => heir.isIn(run.topology))
     run.pass(run.random.pick([0, purgeMs]))
     run.resume(node)
-    run.until('it has handed over its data', () => node.state === 'removed' && run.standingOf(node) === 'removed')
+    run.until('it has handed over its data', () => node.state === 'rejoining')
+    run.pass(healAfterMs)
+    assert.equal(run.standingOf(node), 'evicted')
+    using _ = lowerLimits({ rejoinMsMax: 1000 })
+    run.until('its day is over', () => node.state === 'removed' && run.standingOf(node) !== 'evicted')
     run.stop(node)
     node.retire()
+  },
+  /** A machine boots without its volume, and replaces its old node. The volume is back during the rebuild, or later. */
+  unmounted(run) {
+    const node = victimAmong(run, run.random.pick([3, 3, 4]))
+    leaveWithOwnWrites(run, node)
+    const empty = bootEmpty(run, node)
+    run.until('the empty node has joined', () => empty.isIn(run.topology))
+    run.pass(run.random.pick([0, 300, 1000, 5000]))
+    if (run.random.chance(1, 2)) {
+      run.deleteMostAt(run.servingNode(empty))
+      run.pass(purgeMs)
+    }
+    run.destroy(empty)
+    run.resume(node)
+  },
+  /** The partitions that the two nodes share cannot move until the volumes are back. */
+  twoUnmounted(run) {
+    const nodes = run.random.shuffle(run.begin(plain(7))).slice(0, 2)
+    for (const node of nodes) run.stop(node)
+    const empty = nodes.map((node) => bootEmpty(run, node))
+    run.until('an empty node has joined', () => empty.some((node) => node.isIn(run.topology)))
+    run.pass(run.random.pick([0, 5000, 80_000]))
+    for (const node of empty) run.destroy(node)
+    for (const node of nodes) run.resume(node)
   },
   /** The node returns after the tombstones are gone, so it must hand over nothing. */
   isForgotten(run) {
@@ -278,7 +371,12 @@ const stories = {
 export type HealingStory = keyof typeof stories
 export const healingStories = Object.keys(stories) as HealingStory[]
 /** These stories lose machines. */
-const losing: readonly HealingStory[] = ['replaced', 'diesDuringJoin', 'joinerDies', 'secondDeath', 'isForgotten']
+const losing: readonly HealingStory[] = [
+  ...healingStories.slice(0, healingStories.indexOf('returns')),
+  'unmounted',
+  'twoUnmounted',
+  'isForgotten',
+]
 /** The stories from here on must end without any eviction. */
 const firstQuiet = healingStories.indexOf('noSpareNode')
 

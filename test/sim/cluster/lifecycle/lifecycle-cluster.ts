@@ -241,7 +241,8 @@ export class LifecycleCluster implements Disposable {
   }
 
   nodeAt(address: string): LifecycleNode | undefined {
-    return this.nodes.findLast((node) => node.address === address)
+    const isThere = (node: LifecycleNode): boolean => node.address === address
+    return this.nodes.findLast((node) => isThere(node) && node.sim.isUp) ?? this.nodes.findLast(isThere)
   }
 
   /** Starts a node with an empty directory. The default addresses are `n0`, `n1` and so on. */

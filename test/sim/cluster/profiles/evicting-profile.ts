@@ -1,7 +1,7 @@
 /** Adds an eviction to half of the runs whose cluster can have one. */
 import { SeededRandom } from '../../../../src/base/seeded-random.ts'
 import { ClusterLimits } from '../../../../src/config.ts'
-import type { FaultKind } from '../faults/fault-kinds.ts'
+import { type FaultKind, smallDiskKinds } from '../faults/fault-kinds.ts'
 import type { ClusterSimOptions } from '../sim-options.ts'
 
 /** With fewer replicas, an eviction needs an operator. */
@@ -28,7 +28,7 @@ export function withEviction(profile: ClusterSimOptions): ClusterSimOptions {
   return {
     ...profile,
     ...(sites === undefined ? { nodes } : { sites, nodes: sites.reduce((sum, size) => sum + size) }),
-    faults: [...profile.faults, absence],
+    faults: [...profile.faults, absence, ...(random.chance(1, 2) ? smallDiskKinds : [])],
     healAfterMs: ClusterLimits.healAfterMsMin,
     hasFewPartitions: true,
   }

@@ -1,0 +1,68 @@
+/** Moves that an operator starts, to nodes that lack the space. The stories of unattended-run.ts cover evictions. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { isMovingIn, movesLeft } from '../../../../src/cluster/topology/moves.ts'
+import type { TopologyChange } from '../../../../src/cluster/topology/proposals.ts'
+import { changeMembers, changeReplicationFactor } from '../../../../src/cluster/topology/transitions.ts'
+import type { LifecycleNode } from '../lifecycle/lifecycle-cluster.ts'
+import { UnattendedCluster } from './unattended-cluster.ts'
+
+type Four = [LifecycleNode, LifecycleNode, LifecycleNode, LifecycleNode]
+
+/** Founds a cluster whose first node has space for a part of what `change` sends to it, and waits until it runs out. */
+function runOutOfSpace(cluster: UnattendedCluster, change: (last: LifecycleNode) => TopologyChange): Four {
+  const nodes = cluster.foundWith([{}, {}, {}, {}]) as Four
+  cluster.load(800)
+  cluster.pass(10_000)
+  nodes[0].sim.diskLimit.leave(96 * 1024)
+  nodes[1].sim.act((member) => member.change(change(nodes[3]), () => {}))
+  cluster.until('moves are planned', () => movesLeft(cluster.topology!) > 0)
+  cluster.untilMovesWaitForSpace()
+  assert.equal(movesLeft(cluster.topology!), 16, 'The partitions of the other nodes have moved')
+  return nodes
+}
+
+test('Small disks: a leave waits without retrying, clients write meanwhile, and a new node ends it (slow)', () => {
+  using cluster = new UnattendedCluster('leave')
+  const [small, , , leaver] = runOutOfSpace(
+    cluster,
+    ({ nodeId }) =>
+      (before) =>
+        changeMembers(before, [{ type: 'leave', nodeId }]),
+  )
+  const { epoch } = cluster.topology!
+  cluster.pass(30_000)
+  assert.equal(cluster.topology!.epoch, epoch)
+  assert.deepEqual(small.sim.node.repair.replicaManager.leftOver, [])
+  cluster.load(10, 'later')
+  cluster.launch()
+  cluster.settle(cluster.nodes.filter((node) => node !== leaver))
+  assert.ok(!small.sim.diskLimit.wasFull)
+})
+
+test('Small disks: a further replica waits until space is freed, and then continues at once (slow)', () => {
+  using cluster = new UnattendedCluster('replicas')
+  const [small] = runOutOfSpace(cluster, () => (before) => changeReplicationFactor(before, 4))
+  cluster.pass(10_000)
+  small.sim.diskLimit.lift()
+  cluster.pass(10_000)
+  assert.equal(movesLeft(cluster.topology!), 0)
+  assert.ok(!small.sim.diskLimit.wasFull)
+})
+
+test('Small disks: a new node that is too small stays joining, and tries less and less often (slow)', () => {
+  using cluster = new UnattendedCluster('join')
+  cluster.foundWith([{}, {}, {}])
+  cluster.load(400)
+  const joiner = cluster.launch()
+  joiner.sim.diskLimit.leave(256 * 1024)
+  const waves = new Set<number>()
+  for (let leftMs = 300_000; leftMs > 0; leftMs -= 50) {
+    cluster.pass(50)
+    if (cluster.topology!.partitions.some((each) => isMovingIn(each, [joiner.nodeId])))
+      waves.add(cluster.topology!.wave)
+  }
+  assert.equal(waves.size, 3)
+  assert.equal(cluster.topology!.members.at(-1)!.state, 'joining')
+  assert.ok(!joiner.sim.diskLimit.wasFull)
+})
