@@ -17,7 +17,8 @@ export type EventFields = Readonly<Record<string, string | number | boolean | un
 export const removedAdvice = {
   handingOver: 'keep it running until it reports that it has handed over all data',
   handedOver: 'this node has handed over all data: stop it, or run "sunwise cluster add" at this node to rejoin',
-  evicted: 'keep it running: it hands over what only it has, and then joins again by itself, unless its name was taken',
+  evicted:
+    'keep it running: it hands over what only it has, and then joins again by itself, unless a running member has its name',
   /** `node` is the node's id. */
   forgotten: (node: string) =>
     'it hands over nothing by itself, because the cluster no longer keeps tombstones for it. ' +

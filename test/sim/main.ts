@@ -45,6 +45,7 @@ import {
   oneNodeKinds,
   outageKinds,
   rareKinds,
+  smallDiskKinds,
   timeKinds,
 } from './cluster/faults/fault-kinds.ts'
 import { idlePartitionKinds } from './cluster/faults/idle-partition.ts'
@@ -81,6 +82,7 @@ const knownFaults: readonly FaultKind[] = [
   ...absenceKinds,
   ...blackoutKinds,
   ...rareKinds,
+  ...smallDiskKinds,
   ...idlePartitionKinds,
 ]
 const scenarios = join(import.meta.dirname, '..', 'scenarios')

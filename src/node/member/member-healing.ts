@@ -4,7 +4,7 @@ import type { Reachability } from '../../cluster/membership/reachability.ts'
 import type { GatheredReports } from '../../cluster/reports.ts'
 import type { HealingChange, NodeHealing } from '../../cluster/status.ts'
 import { withNames } from '../../cluster/topology/member-names.ts'
-import { missingOf, unsettledOf } from '../../cluster/topology/moves.ts'
+import { missingOf, receiversOf, unsettledOf } from '../../cluster/topology/moves.ts'
 import { hasMajority, quorumsMissing, replicasOf } from '../../cluster/topology/replica-sets.ts'
 import { forceFlagsOf } from '../../cluster/topology/silent-voters.ts'
 import { siteLookupOf } from '../../cluster/topology/sites.ts'
@@ -53,7 +53,7 @@ export function healingOf(
       : `${advice}. ${removalAdvice(topology, member, responds)}`
   const { nodeId, state } = member
   if (state === 'leaving') {
-    const blocked = whyBlocked(topology, member, responds, withRemoval)
+    const blocked = whyBlocked(topology, member, responds, withRemoval) ?? whyNoSpace(topology, member, reports)
     return { state: 'rebuilding', change: changeOf(topology, member), blocked: blocked && withNames(blocked, topology) }
   }
   const waits = ({ reason, why, advice }: typeof noMajority): NodeHealing => {
@@ -137,6 +137,17 @@ function whyBlocked(
   const why = `${missing.length} of its partitions cannot move while ${listOf(nodes)} ${are} down. Start ${them}`
   // If only receivers are missing, no data is at stake, and their own problems say what to do.
   return nodes.includes(member.nodeId) ? withRemoval(why) : why
+}
+
+/** Names the nodes that lack the space for partitions of this member. Their own problems say what to do. */
+function whyNoSpace(topology: Topology, member: TopologyMember, reports: GatheredReports): string | undefined {
+  const receivers = unsettledOf(topology).flatMap((each) => (each.old.includes(member.nodeId) ? receiversOf(each) : []))
+  const full = [...new Set(receivers)].filter((nodeId) =>
+    reports.get(nodeId)?.findings.some(({ kind }) => kind === 'noHeadroom'),
+  )
+  return full.length === 0
+    ? undefined
+    : `its data does not fit on ${listOf(full.sort())}. Make space there, or add a node`
 }
 
 /** Returns why a node that was a member no longer is. */

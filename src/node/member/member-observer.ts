@@ -1,9 +1,11 @@
 /** Finds the problems of a member and of its cluster, and collects the reports for the status. */
+
 import { SunwiseError } from '../../base/errors.ts'
 import type { RedisAddress } from '../../cluster/admin-requests.ts'
 import type { LoadScope } from '../../cluster/load-report.ts'
 import type { Peer } from '../../cluster/replica/peer-network.ts'
 import type { GatheredReports, NodeReport, RepairBacklog, ReportRequest } from '../../cluster/reports.ts'
+import { receiversOf, unsettledOf } from '../../cluster/topology/moves.ts'
 import { quorumsMissing } from '../../cluster/topology/replica-sets.ts'
 import { forceFlagsOf } from '../../cluster/topology/silent-voters.ts'
 import { nodeLabel, type Topology, type TopologyMember } from '../../cluster/topology/topology.ts'
@@ -134,7 +136,11 @@ export class MemberObserver implements MemberView, MemberLoad {
         ...this.#refusals(),
       ]
     const { clockSync } = member.peers
+    const { lacking } = member.repair.space
+    const isReceiver = (): boolean =>
+      unsettledOf(member.topology!).some((each) => receiversOf(each).includes(this.#options.nodeId))
     const own: readonly (Finding | false)[] = [
+      lacking !== undefined && isReceiver() && { kind: 'noHeadroom', node: name, detail: lacking },
       this.#options.lifecycle.isForked && { kind: 'forked', node: name },
       member.repair.oversized.countPartitions() > 0 && { kind: 'keyTooLarge', node: name },
       clockSync.isSkewed && { kind: 'clock', node: name, detail: offsetText(clockSync.offsetMs) },

@@ -128,6 +128,13 @@ const wordings = {
     message: ({ who, are }) => `${who} ${are} running but not a member yet`,
     advice: (_, member, subject) => healingAdvice({ ...subject, who: member, are: 'is' }),
   },
+  // The detail is the resource: "disk" or "memory".
+  noHeadroom: {
+    severity: 'warning',
+    message: ({ who, detail }) => `partitions cannot move to ${who}, because clients need the rest of the ${detail}`,
+    advice: (_, detail) =>
+      `${detail === 'disk' ? 'Free some space there' : 'Restart with more --memory'}, or add a node. The moves then continue`,
+  },
   handshakeRefused: {
     severity: 'warning',
     message: ({ who, detail }) => `${who} cannot complete the handshake with ${detail}`,

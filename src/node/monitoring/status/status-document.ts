@@ -295,7 +295,11 @@ function taskOf(
     (nodeId) => isOpenToAll || (kind === 'moves' ? view.receivers.has(nodeId) : nodeId === target),
   )
   const down = findings.filter((each) => awaited.some((node) => isDown(each, node)))
-  const refusing = findings.filter((each) => refusals.includes(each.kind) && receivers.includes(each.node!))
+  const refusing = findings.filter(
+    (each) =>
+      (refusals.includes(each.kind) || (each.kind === 'noHeadroom' && kind === 'moves')) &&
+      receivers.includes(each.node!),
+  )
   const barred = findings.filter((each) => each.kind === 'barred' && kind === 'moves')
   const causes = [...down, ...refusing, ...barred].map((finding) => problemOf(finding).message)
   const idleMs = atMs - progressMsOf(parts)
