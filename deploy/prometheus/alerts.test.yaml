@@ -119,6 +119,8 @@ tests:
         values: 1 0x300
       - series: sunwise_build_info{job="kv", instance="a"}
         values: 1 stale
+      - series: up{job="kv", instance="c"}
+        values: 1x300
       - series: up{job="other", instance="b"}
         values: 0x300
     promql_expr_test:
@@ -327,3 +329,56 @@ tests:
               description: >-
                 Replace the files of the certificate for peers on a. The node reads them without a
                 restart.
+
+  - name: A job with the usual name fires although it never had metrics, until one node is up
+    interval: 1m
+    input_series:
+      - series: up{job="sunwise", instance="a"}
+        values: 0x3 1x5
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 3m
+        exp_samples:
+          - { labels: '{alertname="SunwiseClusterDown"}', value: 1 }
+      - expr: *firing
+        eval_time: 4m
+        exp_samples: []
+
+  - name: An upgrade and its rollback do not fire, nor do the crashes of another program
+    interval: 1m
+    input_series:
+      - series: sunwise_build_info{job="kv", instance="a"}
+        values: 1x20
+      - series: up{job="kv", instance="a"}
+        values: 1 0 1 1 0 1x15
+      - series: process_start_time_seconds{job="kv", instance="a"}
+        values: 0 stale 90 90 stale 270x15
+      - series: up{job="other", instance="b"}
+        values: 1 0 1 0 1 0 1 0 1x12
+      - series: process_start_time_seconds{job="other", instance="b"}
+        values: 0+60x20
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+        exp_samples: []
+
+  - name: A backup that runs and then succeeds does not fire, nor does the job of another program
+    interval: 1m
+    input_series:
+      - series: kube_cronjob_created{namespace="shop", cronjob="sunwise-backup"}
+        values: -900000x30
+      - series: kube_cronjob_status_last_schedule_time{namespace="shop", cronjob="sunwise-backup"}
+        values: 0x30
+      - series: kube_cronjob_status_active{namespace="shop", cronjob="sunwise-backup"}
+        values: 1x9 0x20
+      - series: kube_cronjob_status_last_successful_time{namespace="shop", cronjob="sunwise-backup"}
+        values: -86000x9 600x20
+      - series: kube_cronjob_created{namespace="shop", cronjob="other-backup"}
+        values: -900000x30
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 30m
+        exp_samples: []

@@ -16,7 +16,6 @@ import { globSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync
 import { tmpdir } from 'node:os'
 import { delimiter, dirname, join } from 'node:path'
 import { PassThrough } from 'node:stream'
-import { parse } from 'yaml'
 import { type LimitName, limitGroups } from '../../deploy/limit-groups.ts'
 import { charts, drawChart } from '../../native-free-bench/report/charts.ts'
 import { movingDataTables } from '../../native-free-bench/report/moving-data.ts'
@@ -40,6 +39,7 @@ import { commands as redisCommands } from '../../src/server/redis/command-table.
 import { unsupportedCommands } from '../../src/server/redis/commands/unsupported.ts'
 import { program } from '../../test/support/test-process.ts'
 import { evidenceTable, readEvidence } from './evidence.ts'
+import { readFailures } from './failures.ts'
 import {
   coverageTable,
   healingTable,
@@ -518,10 +518,13 @@ function metricTables(): string {
 }
 
 function alertTable(): string {
-  type Rule = { alert: string; for: string; labels: { severity: string }; annotations: { summary: string } }
-  const rules: Rule[] = parse(readFileSync(join(root, 'deploy', 'prometheus', 'alerts.yaml'), 'utf8')).groups[0].rules
-  const rows = rules.map((rule) => [`\`${rule.alert}\``, rule.labels.severity, rule.annotations.summary, rule.for])
-  return table(['Alert', 'Severity', 'What', 'For'], rows)
+  const rows = readFailures(root).map(({ name, alert, severity, afterMinutes }) => [
+    name,
+    `\`${alert}\``,
+    severity,
+    `${afterMinutes}m`,
+  ])
+  return table(['Failure', 'Alert', 'Severity', 'After'], rows)
 }
 
 // Shell sessions.

@@ -70,7 +70,7 @@ export class ClusterPeers {
    */
   bootId: number
   readonly #options: ClusterPeersOptions
-  readonly #events: MemberEvents
+  readonly events: MemberEvents
   /** How long this thread had been paused in total, as of the latest tick. */
   #pausedMs: number
 
@@ -115,7 +115,7 @@ export class ClusterPeers {
       peers: () => this.others.filter(isAlive),
       notify: (to) => network.send(to, Channel.diskStall, noBytes),
     })
-    this.#events = new MemberEvents({ self, reachability: this.reachability, logger: options.logger })
+    this.events = new MemberEvents({ self, reachability: this.reachability, logger: options.logger })
     this.calls = new PeerCalls({ clock, random, send: (to, bytes) => this.sendData(to, bytes, true) })
     this.packets = new PeerPackets({ ...options, send: this.sendData })
     this.clockSync = new ClockSync({ self, time, isAlive, send: (to, bytes) => network.send(to, Channel.clock, bytes) })
@@ -192,7 +192,7 @@ export class ClusterPeers {
   adopt({ members }: Topology): void {
     this.network.adopt(members)
     this.reachability.adopt([...this.network.members.keys()])
-    this.#events.adopt(members)
+    this.events.adopt(members)
     this.clockSync.adopt([...this.network.members.keys()])
     this.rollback.adopt(this.others)
   }
@@ -204,7 +204,7 @@ export class ClusterPeers {
     this.membership.tick(nowMs, pausedMs)
     this.reachability.tick()
     this.stalledDisks.tick(nowMs)
-    this.#events.tick(nowMs, pausedMs)
+    this.events.tick(nowMs, pausedMs)
     this.clockSync.tick()
     this.#options.resyncList.tick()
     this.rollback.tick()

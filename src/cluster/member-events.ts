@@ -1,4 +1,4 @@
-/** Logs what happens to the members of a cluster, as this node sees it. */
+/** Logs what happens to the members of a cluster, as this node sees it, and counts their outages. */
 import type { Logger } from '../env.ts'
 import type { MemberState } from './membership/member-state.ts'
 import type { Reachability } from './membership/reachability.ts'
@@ -20,18 +20,27 @@ const unheardMsMax = 10_000
 const warmUp = { periodMs: 10_000, suspicionMsMax: 2_000 }
 /** The shortest pause of this process that is logged. */
 const pauseMsMin = 5_000
+/** A shorter silence does not count as an outage, because a busy member misses a probe now and then. */
+const outageMsMin = 2_000
 
 export class MemberEvents {
   readonly #options: MemberEventsOptions
   #members: readonly TopologyMember[] | undefined
   /** The other members that did not respond at the last check. */
   readonly #absent = new Map<string, Logged>()
+  readonly #outages = new Map<string, number>()
   #checkedMs = Number.NEGATIVE_INFINITY
   /** When this node first checked a member. */
   #beganMs: number | undefined
 
   constructor(options: MemberEventsOptions) {
     this.#options = options
+  }
+
+  /** For each other member, how often it has returned after an outage. A clean stop is no outage. */
+  get outages(): { readonly nodeId: string; readonly count: number }[] {
+    const others = this.#members?.filter(({ nodeId }) => nodeId !== this.#options.self) ?? []
+    return others.map(({ nodeId }) => ({ nodeId, count: this.#outages.get(nodeId) ?? 0 }))
   }
 
   /** Logs how the members differ from those of the last call. */
@@ -46,6 +55,7 @@ export class MemberEvents {
     }
     for (const member of old.values()) {
       this.#absent.delete(member.nodeId)
+      this.#outages.delete(member.nodeId)
       this.#options.logger.emit('member.left', { member: nodeLabel(before, member) })
     }
   }
@@ -76,7 +86,11 @@ export class MemberEvents {
     const state = known === 'suspect' && (isWarmingUp || isReturning) ? logged?.state : known
     if (state === 'alive') {
       this.#absent.delete(nodeId)
-      if (logged?.state !== undefined) logger.emit('member.up', { member, downMs: Math.round(nowMs - sinceMs) })
+      if (logged?.state === undefined) return
+      const downMs = Math.round(nowMs - sinceMs)
+      logger.emit('member.up', { member, downMs })
+      if (logged.state !== 'left' && downMs >= outageMsMin)
+        this.#outages.set(nodeId, (this.#outages.get(nodeId) ?? 0) + 1)
       return
     }
     if (logged !== undefined && logged.state === state) return

@@ -466,6 +466,7 @@ export class Node {
         memoryBytesMax: (isMember ? memberResidentBytesMax : residentBytesMax)(config.memoryBytes),
         crashes: this.workers.crashes,
         impacts: () => this.status.impacts(),
+        problems: () => [...new Set(this.status.findings.map(({ kind }) => kind))],
         buckets: () => this.load.bucketSeries(),
         droppedBroadcasts: droppedBroadcastsOf(this.#broadcastMemory),
       }),

@@ -1,7 +1,12 @@
 /** Checks the objects that the Helm chart renders. ../process/operations/helm.test.ts runs their containers. */
 import assert from 'node:assert/strict'
+import { spawnSync } from 'node:child_process'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { parse } from 'yaml'
+import { lacksProgram } from '../support/facilities.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 import {
   assertFits,
   assertSecure,
@@ -36,6 +41,7 @@ const otherValues = [
   ...['image.pullSecrets={e}', 'nodeSelector.disk=ssd', 'tolerations[0].key=kv', 'priorityClassName=high'],
   ...['podAnnotations.a=b', 'service.annotations.a=b', 'env.SUNWISE_COMPRESSION=zstd', 'shards=4'],
   'redis.enabled=true',
+  ...['prometheusRule.enabled=true', 'prometheusRule.labels.release=rules', 'prometheusRule.backupOverdueHours=200'],
   ...[...withBackup, 'backup.upload.secretName=f', 'backup.serviceAccountName=g'],
   ...['site=west', 'join={a.east.example.org:7071,b.east.example.org:7071}', 'peerDomain=west.example.org'],
   'networkPolicy.peers[0].ipBlock.cidr=10.1.0.0/16',
@@ -195,6 +201,39 @@ describe('Helm chart (slow)', needsHelm, () => {
       scraped.map((service) => at(service, 'spec', 'ports', 0, 'name')),
       [at(monitor, 'spec', 'endpoints', 0, 'port')],
     )
+  })
+
+  test('the alert rules are optional, need the service monitor, and take their values', () => {
+    assert.deepEqual(render().all('PrometheusRule'), [])
+    assert.throws(() => render('prometheusRule.enabled=true'), /Set serviceMonitor.enabled/)
+    const object = render(...otherValues).one('PrometheusRule')
+    assert.equal(at(object, 'metadata', 'labels', 'release'), 'rules')
+    for (const rule of list(object, 'spec', 'groups', 0, 'rules'))
+      assert.match(word(rule, 'expr'), /\{job="shop\/sunwise"|\{namespace="shop", cronjob="sunwise-backup"/)
+    const changed = list(object, 'spec', 'groups', 0, 'rules').filter((rule) =>
+      word(rule, 'expr').includes('> 200 * 3600'),
+    )
+    assert.deepEqual(
+      changed.map((rule) => at(rule, 'alert')),
+      ['SunwiseBackupOverdue'],
+    )
+  })
+
+  test('each failure raises its alert in its own release, and in no other (nightly)', {
+    skip: lacksProgram('promtool'),
+  }, (t) => {
+    const release = render('serviceMonitor.enabled=true', 'prometheusRule.enabled=true')
+    const job = word(release.one('ServiceMonitor'), 'spec', 'endpoints', 0, 'relabelings', 1, 'replacement')
+    const failures = textOf('deploy/prometheus/failures.test.yaml')
+    const cwd = temporaryDirectory(t)
+    const files = {
+      'alerts.yaml': JSON.stringify(at(release.one('PrometheusRule'), 'spec')),
+      'own.yaml': failures.replaceAll('job="kv"', `job="${job}"`),
+      'other.yaml': failures.replaceAll('"shop"', '"other"').replaceAll(/exp_samples: \[.*\]/g, 'exp_samples: []'),
+    }
+    for (const [name, text] of Object.entries(files)) writeFileSync(join(cwd, name), text)
+    const { status, stdout, stderr } = spawnSync('promtool', ['test', 'rules', 'own.yaml', 'other.yaml'], { cwd })
+    assert.equal(status, 0, `${stdout}${stderr}`)
   })
 
   test('the backup job is optional, gets no requests, and keeps the login from the upload', () => {

@@ -92,6 +92,14 @@ serviceMonitor:
   # The labels by which your Prometheus selects service monitors.
   labels: {}
 
+# Installs the alert rules for this release. Needs the service monitor.
+prometheusRule:
+  enabled: false
+  # The labels by which your Prometheus selects rules.
+  labels: {}
+  # A critical alert fires after this long without a successful backup. Match it to backup.schedule.
+  backupOverdueHours: 30
+
 # A CronJob that pipes `sunwise backup create -` into a command of yours. It logs in as the admin.
 backup:
   enabled: false

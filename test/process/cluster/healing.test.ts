@@ -46,6 +46,8 @@ test('A killed node is announced, evicted, and rejoins when it starts again (nig
     const countOf = (line: string): number => metrics.filter((text) => text.includes(`\n${line}`)).length
     return (
       countOf('sunwise_partitions_lacking_copy 768\n') === 3 &&
+      countOf('sunwise_problems{kind="down"} 1\n') === 3 &&
+      countOf('sunwise_cluster_member_outages_total{member="db1"}') === 2 &&
       countOf('sunwise_eviction_due_seconds{member="db4"}') === 1
     )
   })

@@ -45,6 +45,11 @@ app.kubernetes.io/managed-by: {{ (first .).Release.Service }}
 {{ include "sunwise.name" . }}-peers.{{ .Release.Namespace }}.svc
 {{- end -}}
 
+{{/* The label `job` of the metrics. */}}
+{{- define "sunwise.job" -}}
+{{ .Release.Namespace }}/{{ include "sunwise.name" . }}
+{{- end -}}
+
 {{- define "sunwise.serverName" -}}
 {{ .Values.tls.serverName | default (printf "%s.%s.svc" (include "sunwise.name" .) .Release.Namespace) }}
 {{- end -}}

@@ -23,5 +23,5 @@ spec:
       relabelings:
         # Alerts then name the node, and its series continue when its address changes.
         - { action: replace, targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name] }
-        - { action: replace, targetLabel: job, replacement: {{ printf "%s/%s" .Release.Namespace (include "sunwise.name" .) | quote }} }
+        - { action: replace, targetLabel: job, replacement: {{ include "sunwise.job" . | quote }} }
 {{- end }}

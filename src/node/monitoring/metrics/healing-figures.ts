@@ -8,6 +8,8 @@ import type { ClusterMember } from '../../../member/member.ts'
 export type HealingFigures = {
   readonly lackingCopy: number
   readonly unreplaced: number
+  /** For each other member, how often it has returned after an outage. */
+  readonly outages: readonly { readonly name: string; readonly count: number }[]
   /** The members that will be evicted. Empty unless this node decides that. */
   readonly due: readonly { readonly name: string; readonly dueInMs: number }[]
   /** For each reason, the number of members whose eviction waits. */
@@ -21,6 +23,10 @@ export function healingFiguresOf(member: ClusterMember): HealingFigures {
   return {
     lackingCopy: partitionsLackingCopy(topology, (nodeId) => member.isAlive(nodeId)),
     unreplaced: awaitingReplacement(topology).length,
+    outages: member.peers.events.outages.map(({ nodeId, count }) => ({
+      name: memberOperand(topology.members, nodeId),
+      count,
+    })),
     due: outlooks
       .filter(({ wait }) => wait === undefined)
       .map(({ nodeId, dueInMs }) => ({ name: memberOperand(topology.members, nodeId), dueInMs })),

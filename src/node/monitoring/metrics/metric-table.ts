@@ -47,6 +47,8 @@ export type MetricSources = {
   readonly memoryBytesMax: number
   /** For the clients of this node's site. */
   readonly impacts: readonly Impact[]
+  /** The kinds of the problems that this node has detected, each once. */
+  readonly problems: readonly string[]
   readonly degradedCount: (operation: DegradedOperation) => number
   readonly crashes: number
   readonly droppedBroadcasts: number
@@ -71,6 +73,11 @@ const dueEviction = rowsOf((sources: MetricSources) => sources.healing?.due ?? [
   name: 'member',
   of: ({ name }) => name,
 })
+const otherMember = rowsOf((sources: MetricSources) => sources.healing?.outages ?? [], {
+  name: 'member',
+  of: ({ name }) => name,
+})
+const problem = rowsOf(({ problems }: MetricSources) => problems, { name: 'kind', of: (kind) => kind })
 const waitReason = rowsOf((sources: MetricSources) => sources.healing?.waits ?? [], {
   name: 'reason',
   of: ({ reason }) => reason,
@@ -205,6 +212,11 @@ export const metricTable = {
   ],
   Node: [
     node('sunwise_build_info', 'Always 1, with the version as a label', () => 1, { version: [version] }),
+    problem(
+      'sunwise_problems',
+      '1 for each kind of problem that this node detects now. The status explains it',
+      () => 1,
+    ),
     node(
       'sunwise_certificate_expiry_timestamp_seconds',
       'When the certificate in use expires',
@@ -376,6 +388,11 @@ export const metricTable = {
       'Times that a member became suspect, or was declared dead',
       (member, { state }) => member.peers.membership.failures[state],
       { state: ['suspect', 'dead'] },
+    ),
+    otherMember(
+      'sunwise_cluster_member_outages_total',
+      'Times that another member returned after it was unreachable for seconds, without a clean stop',
+      ({ count }) => count,
     ),
     healing(
       'sunwise_partitions_lacking_copy',

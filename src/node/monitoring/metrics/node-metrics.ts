@@ -20,6 +20,7 @@ type NodeSources = Pick<
   'controls' | 'disk' | 'isDiskStalled' | 'memoryBytesMax' | 'crashes' | 'droppedBroadcasts'
 > & {
   readonly impacts: () => MetricSources['impacts']
+  readonly problems: () => MetricSources['problems']
   readonly buckets: () => MetricSources['buckets']
 }
 
@@ -53,6 +54,7 @@ export class NodeMetrics {
     return renderMetrics(allMetrics, {
       ...node,
       impacts: node.impacts(),
+      problems: node.problems(),
       buckets: node.buckets(),
       degradedCount: (operation) => degradedCountOf(this.counterMemory, operation),
       clients: ClientTotals.ofServed(this.counterMemory),

@@ -9,6 +9,7 @@ import { join } from 'node:path'
 import { text as readText } from 'node:stream/consumers'
 import { describe, test } from 'node:test'
 import { parse } from 'yaml'
+import { readFailures } from '../../../../docs/scripts/failures.ts'
 import { connect } from '../../../../src/client/connect.ts'
 import type { Outlook } from '../../../../src/cluster/healing/healing-report.ts'
 import type { ClusterStatus } from '../../../../src/cluster/status.ts'
@@ -17,6 +18,7 @@ import type { ClusterMember } from '../../../../src/member/member.ts'
 import { healingFiguresOf } from '../../../../src/node/monitoring/metrics/healing-figures.ts'
 import { renderMetrics } from '../../../../src/node/monitoring/metrics/metric.ts'
 import { allMetrics, type MetricSources } from '../../../../src/node/monitoring/metrics/metric-table.ts'
+import { isProblemKind } from '../../../../src/node/monitoring/status/problems.ts'
 import { createCertificate, pemOf } from '../../../support/certificates.ts'
 import { programPath } from '../../../support/facilities.ts'
 import { partitionsOn } from '../../../support/node-report.ts'
@@ -36,7 +38,10 @@ const dashboard = JSON.parse(textOf('grafana/sunwise.json')) as {
 const targets = dashboard.panels.flatMap((panel) => panel.targets ?? [])
 /** Each query, followed by the text that shows its labels. */
 const queries = [
-  ...rules.map(({ expr, annotations }) => [expr, annotations.description] as const),
+  // The metrics of backups come from their job, and not from a node.
+  ...rules
+    .filter(({ alert }) => !alert.startsWith('SunwiseBackup'))
+    .map(({ expr, annotations }) => [expr, annotations.description] as const),
   ...targets.map(({ expr, legendFormat = '' }) => [expr, legendFormat] as const),
   ...dashboard.templating.list.map(({ query }) => [query, ''] as const),
 ]
@@ -66,7 +71,8 @@ test('Metrics: every node counts the partitions that lack a copy, and the one th
     partitions: partitionsOn(['a'], ['a', 'b'], ['b', 'c']),
   }
   const nonZeroWith = (outlooks: readonly Outlook[] | undefined): [string, number][] => {
-    const member = { topology, healer: { outlooks }, isAlive: (nodeId: string) => nodeId === 'a' }
+    const peers = { events: { outages: [] } }
+    const member = { topology, peers, healer: { outlooks }, isAlive: (nodeId: string) => nodeId === 'a' }
     const healing = healingFiguresOf(member as unknown as ClusterMember)
     return [...seriesOf(renderMetrics(rows, { healing } as MetricSources))].filter(([, value]) => value > 0)
   }
@@ -81,9 +87,17 @@ test('Metrics: every node counts the partitions that lack a copy, and the one th
   ])
 })
 
-test('Metrics: every alert has a test in which it fires', () => {
-  const tests = textOf('prometheus/alerts.test.yaml')
-  for (const { alert } of rules) assert.ok(tests.includes(`{alertname="${alert}"`), alert)
+test('Metrics: every alert has a tested line in the table of failures', () => {
+  const tested = readFailures(join(deploy, '..'))
+  assert.deepEqual(new Set(tested.map(({ alert }) => alert)), new Set(rules.map(({ alert }) => alert)))
+})
+
+test('Metrics: the alerts name only problems that exist, and the metric that the page on backups writes', () => {
+  const text = rules.map(({ expr }) => expr).join('\n')
+  const kinds = [...text.matchAll(/\bkind[=!]~?"([^"]*)"/g)].flatMap(([, names]) => names!.split('|'))
+  assert.ok(kinds.length > 0)
+  for (const kind of kinds) assert.ok(isProblemKind(kind), kind)
+  assert.ok(textOf('../docs/operations/backup.md').includes(`echo "${/sunwise_backup_\w+/.exec(text)} `))
 })
 
 /** Returns the value of each series. */
@@ -148,7 +162,8 @@ function check(words: readonly string[], input = ''): void {
 describe('Metrics and promtool (slow)', { skip: promtool === undefined && 'promtool is not installed' }, () => {
   test('The alert rules pass their tests', () => {
     check(['check', 'rules', join(deploy, 'prometheus', 'alerts.yaml')])
-    check(['test', 'rules', join(deploy, 'prometheus', 'alerts.test.yaml')])
+    for (const file of ['alerts.test.yaml', 'failures.test.yaml'])
+      check(['test', 'rules', join(deploy, 'prometheus', file)])
   })
 
   test('The queries of the dashboard are valid', () => {
@@ -171,16 +186,18 @@ describe('Metrics and promtool (slow)', { skip: promtool === undefined && 'promt
     const [response] = await once(get(`${store.url}/metrics`, { ca: pemOf(tls).ca, agent: false }), 'response')
     const text = await readText(response)
     check(['check', 'metrics'], text)
+    // These need other members or a fault. process/cluster/healing.test.ts checks them.
+    const absent = ['sunwise_eviction_due_seconds', 'sunwise_cluster_member_outages_total', 'sunwise_problems']
     const families = [...text.matchAll(/^# TYPE (\w+)/gm)].map(([, name]) => name)
     assert.deepEqual(
       families,
-      // This one has a series for each member that is down. process/cluster/healing.test.ts checks it.
-      allMetrics.map(({ name }) => name).filter((name) => name !== 'sunwise_eviction_due_seconds'),
+      allMetrics.map(({ name }) => name).filter((name) => !absent.includes(name)),
     )
 
     const series = seriesOf(text)
     for (const [name, value] of series) assert.ok(Number.isFinite(value), name)
     for (const [, name, matchers = ''] of queries.join(' ').matchAll(selector)) {
+      if (absent.includes(name!)) continue
       for (const [, label, values] of matchers.matchAll(/\b(?!job|instance)(\w+)(?:=~?|!=)"([^"]*)"/g))
         for (const value of values!.split('|'))
           assert.match(text, new RegExp(`^${name}\\{.*\\b${label}="${value}"`, 'm'))
