@@ -310,6 +310,11 @@ export class Node {
     return this.#diskMonitor.health.isStalled
   }
 
+  /** Reads the free space of the disk now, which otherwise happens twice a second. */
+  refreshDiskSpace(): void {
+    this.#diskMonitor.reserve.tick(performance.now())
+  }
+
   /** Settings for the threads that listen. */
   get serving(): ServingInit | undefined {
     const { serving } = this.#options
