@@ -2,6 +2,7 @@ import { type ClusterStatus, noActionNeeded } from '../../../cluster/status.ts'
 import { Icon } from '../../components/icon.tsx'
 import { toneIcons } from '../../components/notice.tsx'
 import { capitalized, formatDuration, formatTime, sentence } from '../../format.ts'
+import { splitSummary } from './headline.ts'
 
 const severityOf = { fail: 'critical', degrade: 'warning' } as const
 
@@ -10,12 +11,7 @@ export function Verdict({ status, isSlow }: { status: ClusterStatus; isSlow?: bo
   const { health, impacts, problems, nodes, atMs } = status
   // The status knows only faults, and must not contradict the causes of slowness above it.
   const summary = isSlow ? status.summary.replace(/^All is well/, 'Nothing has failed') : status.summary
-  const sentences = summary.split(/(?<=\.) /)
-  // The headline has the impact and its cause, and the remaining sentences are advice. If the
-  // problems end by themselves, it says how and when, and the remaining sentences name them.
-  const lastAt = sentences.findIndex((text) => text === noActionNeeded || text.startsWith('Since '))
-  const rest = sentences.splice(1 + Math.max(0, lastAt))
-  const headline = sentences.join(' ')
+  const { headline, rest } = splitSummary(summary)
   // A headline about several nodes gives only one start time, so their problems stay in the list.
   const named = (headline.endsWith(noActionNeeded) ? summary : headline).toLowerCase()
   const others = problems.filter(({ kind, message }) => kind !== 'noQuorum' && !named.includes(message.toLowerCase()))
@@ -25,7 +21,7 @@ export function Verdict({ status, isSlow }: { status: ClusterStatus; isSlow?: bo
       <div class="verdict-summary">
         <Icon name={toneIcons[health]} />
         <p>
-          <strong>{headline}</strong> {withCommands(rest.join(' '))}
+          <strong>{headline}</strong> {withCommands(rest)}
         </p>
       </div>
       <ul class="list">

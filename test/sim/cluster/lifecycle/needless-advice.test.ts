@@ -86,3 +86,20 @@ test('No advice: a node is killed while it leaves (slow)', async () => {
   holdMoves(cluster, false)
   cluster.settle(others)
 })
+
+test('No advice: an evicted node runs at the address of its successor, which is down (slow)', async () => {
+  using cluster = new Operator('unmounted')
+  const [first, second, old] = await found(cluster, 3)
+  old.sim.kill()
+  const empty = cluster.add({ join: ['n0'], name: 'db2', address: old.address })
+  cluster.settle([first, second, empty])
+  empty.retire()
+  empty.address = 'gone'
+  old.start()
+  cluster.pass(15_000)
+  for (const node of [first, old]) {
+    const summary = await expectOutlook(cluster, node, /db2 will be replaced in about \d0s/)
+    assert.match(summary, /db2 is down, and db2 \(old\) is running but not a member yet\./)
+  }
+  cluster.settle([first, second, old])
+})
