@@ -64,8 +64,7 @@ export function healingOf(
   if (outlooks === undefined && !hasMajority(topology.voters, responds)) return waits(noMajority)
   const outlook = outlooks?.find((each) => each.nodeId === nodeId)
   const evictionMs = outlook !== undefined && outlook.wait === undefined ? outlook.dueInMs : undefined
-  const replacementMs = [...reports.values()].find(({ refusedJoin }) => refusedJoin?.replaces === nodeId)?.refusedJoin
-    ?.dueInMs
+  const replacementMs = replacementMsOf(topology, nodeId, reports)
   // If the eviction comes first, the waiting node joins at that time.
   if (replacementMs !== undefined)
     return { state: 'due', change: 'replacement', dueInMs: Math.min(replacementMs, evictionMs ?? replacementMs) }
@@ -74,6 +73,16 @@ export function healingOf(
   return isJoinEnough
     ? { state: 'due', change: 'eviction', dueInMs: outlook.dueInMs, afterJoin: true }
     : waits(outlook.wait)
+}
+
+/** Returns the time until a waiting node replaces a member. Undefined if none will. */
+function replacementMsOf({ healAfterMs }: Topology, nodeId: string, reports: GatheredReports): number | undefined {
+  const all = [...reports.values()]
+  const dueInMs = all.find(({ refusedJoin }) => refusedJoin?.replaces === nodeId)?.refusedJoin?.dueInMs
+  if (dueInMs === undefined) return undefined
+  // That node learns only every few seconds how long the members have counted, so its time jumps.
+  const silences = all.flatMap(({ healing }) => healing?.silent.find((each) => each.nodeId === nodeId) ?? [])
+  return Math.max(0, Math.min(dueInMs, ...silences.map(({ totalMs }) => healAfterMs - totalMs)))
 }
 
 function changeOf({ members }: Topology, member: TopologyMember): HealingChange {

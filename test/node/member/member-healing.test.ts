@@ -45,6 +45,18 @@ test('The outlook of a member is that of the node that decides, with names inste
   assert.equal(healingWith(named, [1, 2, 3], []), undefined)
 })
 
+test('The time until a replacement follows the count of the members, which the waiting node learns late', () => {
+  const refusedJoin = { name: 'db4', site: '', zone: '', reason: '', replaces: idOf(4), dueInMs: 9000 }
+  const silent = [{ nodeId: idOf(4), heardAgoMs: undefined, totalMs: named.healAfterMs - 6000 }]
+  const reports = new Map([
+    [idOf(0), reportWith({ healing: { silent, outlooks: [] } })],
+    [idOf(5), reportWith({ refusedJoin })],
+  ])
+  const reachability = { isAlive: (nodeId: string) => nodeId !== idOf(4), isSuspect: () => false }
+  const healing = healingOf(named, named.members[4]!, reports, reachability)
+  assert.deepEqual(healing, { state: 'due', change: 'replacement', dueInMs: 6000 })
+})
+
 test('Without outlooks, the status blames the voters only if most of them are down', () => {
   assert.match(JSON.stringify(healingWith(named, [0])), /"waits".*no majority of the voters/)
   assert.equal(healingWith(named, [1, 2, 3]), undefined)
