@@ -382,3 +382,21 @@ tests:
       - expr: *firing
         eval_time: 30m
         exp_samples: []
+
+  - name: Former members that still run do not hide that all members are down
+    interval: 1m
+    input_series:
+      - series: up{job="sunwise", instance="a"}
+        values: 0x10
+      - series: up{job="sunwise", instance="b"}
+        values: 1x10
+      - series: sunwise_problems{job="sunwise", instance="b", kind="evicted"}
+        values: 1x10
+      - series: up{job="sunwise", instance="c"}
+        values: 1x10
+      - series: sunwise_problems{job="sunwise", instance="c", kind="removed"}
+        values: 1x10
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="SunwiseClusterDown", alertstate="firing"})
+        eval_time: 3m
+        exp_samples: [{ labels: '{}', value: 1 }]

@@ -10,7 +10,9 @@ groups:
       - alert: SunwiseClusterDown
         expr: |
           group by (job) (last_over_time(sunwise_build_info[7d]) or up{job="sunwise"})
-          unless on (job) (up == 1 unless on (job, instance) sunwise_problems{kind=~"waiting|forgotten|noUsers"})
+          unless on (job) (
+            up == 1 unless on (job, instance) sunwise_problems{kind=~"waiting|evicted|removed|forgotten|noUsers"}
+          )
         for: 2m
         labels:
           severity: critical
