@@ -28,7 +28,8 @@ export function unreplacedAfter(before: Nodes, members: Nodes['members']): Unrep
     const { nodeId, name, site } = old
     const member = current.get(nodeId)
     if (member?.state === 'normal') {
-      if (old.state === 'joining' || old.eviction !== undefined) unreplaced = withPlaceTaken(unreplaced, old)
+      if (old.state === 'joining' || old.eviction !== undefined)
+        unreplaced = withPlaceTaken(unreplaced, old, before.members)
     } else if (member?.state !== 'joining' && (member ?? old).eviction === undefined) {
       // An operator has removed the node.
       unreplaced = unreplaced.filter((node) => node.nodeId !== nodeId)
@@ -46,14 +47,21 @@ export function unreplacedAfter(before: Nodes, members: Nodes['members']): Unrep
 export function awaitingReplacement({ members, unreplaced }: Nodes): Unreplaced {
   return members
     .filter(({ state }) => state === 'joining')
-    .reduce(withPlaceTaken, unreplaced)
+    .reduce((left, joiner) => withPlaceTaken(left, joiner, members), unreplaced)
     .filter(({ nodeId }) => !members.some((member) => member.nodeId === nodeId))
 }
 
-/** A node takes the place that it has asked for, or else its own, that of its name, or the oldest in its site. */
-function withPlaceTaken(unreplaced: Unreplaced, { nodeId, name, site, replaces }: Member): Unreplaced {
-  if (replaces !== undefined) return unreplaced.filter((node) => node.nodeId !== replaces && node.nodeId !== nodeId)
+/**
+ * A node takes the place that it has asked for, or else its own, that of its name, or the oldest in
+ * its site. A member that was evicted while it joined had no place yet, so the node that replaces it
+ * counts as any other new node.
+ */
+function withPlaceTaken(unreplaced: Unreplaced, joiner: Member, members: Nodes['members']): Unreplaced {
+  const { nodeId, name, site, replaces } = joiner
   const inSite = unreplaced.filter((node) => node.site === site)
-  const taken = inSite.find((node) => node.nodeId === nodeId) ?? inSite.find((node) => node.name === name) ?? inSite[0]
-  return unreplaced.filter((node) => node !== taken)
+  const own =
+    inSite.find((node) => node.nodeId === nodeId) ?? inSite.find((node) => name !== undefined && node.name === name)
+  const isAdded = replaces === undefined || members.find((each) => each.nodeId === replaces)?.eviction?.wasJoining
+  const taken = isAdded ? (own ?? inSite[0]) : (inSite.find((node) => node.nodeId === replaces) ?? own)
+  return unreplaced.filter((node) => node !== taken && node.nodeId !== nodeId)
 }

@@ -72,3 +72,19 @@ test('Unreplaced nodes: the list is bounded', () => {
   using _ = lowerLimits({ evictedNodesMax: 1 })
   assertLacks(twoOfSixEvicted(), 5)
 })
+
+test('Unreplaced nodes: a node that replaces a joining one takes the place that this was about to take', () => {
+  const replaceOf = (leaver: number, joiner: number) =>
+    ({ type: 'replace', leaver: idOf(leaver), isDown: true, joiner: memberOf(joiner) }) as const
+  const replacing = begin(clusterOf(3), { ...replaceOf(2, 6), eviction: evictionOf(2, 3).eviction })
+  const again = { ...replaceOf(6, 7), eviction: evictionOf(6, 3, true).eviction }
+  assertLacks(change(replacing, again))
+  assertLacks(change(begin(twoOfSixEvicted(), joinOf(6)), again), 5)
+})
+
+test('Unreplaced nodes: a node takes the place of its name, also if an operator lets it replace a joining one', () => {
+  const named = change(clusterOf(4), { type: 'adjust', nodeId: idOf(3), name: 'db3' })
+  const joining = begin(change(named, evictionOf(3, 4)), { type: 'join', ...memberOf(4), name: 'db3' })
+  const joiner = { ...memberOf(5), name: 'db3' }
+  assertLacks(change(joining, { type: 'replace', leaver: idOf(4), isDown: true, joiner }))
+})
