@@ -106,8 +106,10 @@ export function decideReplacement(
   const inSite = placedMembers(topology).filter(({ site }) => site === member.site)
   const zones = inSite.map((each) => (each === member ? (joiner.zone ?? '') : each.zone))
   const leave = evictionOf(member, evidence)
-  // A node that returns before its own eviction has ended is still a member.
-  const changes: readonly MemberChange[] = topology.members.some(({ nodeId }) => nodeId === joiner.nodeId)
+  // A node that returns before its own eviction has ended is still a member. From another site it
+  // would leave this one smaller, and `replace` refuses that.
+  const canStay = topology.members.some(({ nodeId, site }) => nodeId === joiner.nodeId && site === member.site)
+  const changes: readonly MemberChange[] = canStay
     ? [leave, { type: 'stay', nodeId: joiner.nodeId }]
     : [{ type: 'replace', leaver, isDown: true, eviction: leave.eviction, joiner }]
   const reported = [...(evidence.reports?.values() ?? [])].flatMap(({ healing }) => healing?.silent ?? [])

@@ -189,3 +189,10 @@ test('partitionsLackingCopy: counts the partitions of a dead member, also after 
     0,
   )
 })
+
+test('Eviction: a returning node does not evict a member of another site that has taken its name', () => {
+  const sites = settled(changed(clusterOf(4), inSite('west', 4, 5, 6)))
+  const topology = changed(sites, decide(sites, { down: { 3: overdueMs } }).changes)
+  const evidence = evidenceOf(topology, { down: { 6: overdueMs } })
+  assert.deepEqual(decideReplacement(topology, evidence, idOf(6), memberOf(3)).changes, [])
+})
