@@ -14,15 +14,29 @@ export function replicaBytesOf({ partitions }: Topology, reports: GatheredReport
 }
 
 /** Returns a risk for each node that the data would take below its headroom (engine/storage/space/headroom.ts). */
-export function spaceRisksOf(topology: Topology, { nodes }: ChangePlan, reports: GatheredReports): readonly Risk[] {
+export function spaceRisksOf(
+  topology: Topology,
+  { nodes }: ChangePlan,
+  reports: GatheredReports,
+): ReadonlyMap<string, Risk> {
   const replicaBytes = replicaBytesOf(topology, reports) ?? 0
-  return nodes.flatMap(({ nodeId, receives }): Risk[] => {
+  const risks = nodes.flatMap(({ nodeId, receives }): [string, Risk][] => {
     const spare = reports.get(nodeId)?.spare
     const bytes = receives * replicaBytes
     if (spare === undefined || receives === 0 || bytes < spare.bytes) return []
     const [risk, resource] = resources[spare.of]
     const fitting = spare.bytes < 2 ** 20 ? '' : `only ${Math.floor(spare.bytes / 2 ** 20)} MiB fit, and `
     const why = `${nodeId} would get about ${Math.ceil(bytes / 2 ** 20)} MiB, but ${fitting}clients need the rest of its ${resource}`
-    return [{ risk, why }]
+    return [[nodeId, { risk, why }]]
   })
+  return new Map(risks)
+}
+
+/**
+ * Says how a new node helps if these members lack space. A joining member still gets a share of the
+ * partitions after another node is added, so it has to go.
+ */
+export function newNodeAdvice({ members }: Topology, full: readonly string[]): string {
+  const joining = members.flatMap(({ nodeId, state }) => (state === 'joining' && full.includes(nodeId) ? nodeId : []))
+  return joining.length === 0 ? 'add a node' : `add a larger node and run "sunwise cluster leave ${joining.join(' ')}"`
 }

@@ -21,8 +21,8 @@
  */
 
 import type { GatheredReports } from '../reports.ts'
-import { spaceRisksOf } from '../space-risks.ts'
-import { planOf } from '../topology/change-plan.ts'
+import { newNodeAdvice, spaceRisksOf } from '../space-risks.ts'
+import { type ChangePlan, planOf } from '../topology/change-plan.ts'
 import { hasMajority, readSet } from '../topology/replica-sets.ts'
 import { siteNamesOf } from '../topology/sites.ts'
 import { isRefusal, nextOf, placedMembers, type Topology, type TopologyMember } from '../topology/topology.ts'
@@ -62,8 +62,8 @@ const healingOff: EvictionWait = {
   advice: 'To turn it on: sunwise cluster heal-after 10m',
 }
 
-const lacksDiskSpace = { reason: 'diskSpace', advice: 'Free some space, or add a node' } as const
-const lacksMemory = { reason: 'memory', advice: 'Restart that node with more --memory, or add a node' } as const
+const lacksDiskSpace = { reason: 'diskSpace', advice: 'Free some space' } as const
+const lacksMemory = { reason: 'memory', advice: 'Restart that node with more --memory' } as const
 
 export function decideEvictions(topology: Topology, evidence: Evidence): EvictionDecision {
   const isDown: IsDown = (nodeId) => evidence.silences.has(nodeId)
@@ -263,10 +263,17 @@ function spaceWaitOf(
   const known = spaceWaits.get(reports)
   if (known?.question === question) return known.wait
   const plan = planOf(topology, changes, (nodeId) => reports.has(nodeId))
-  const [risk] = isRefusal(plan) ? [] : spaceRisksOf(topology, plan, reports)
-  const wait = risk && { ...(risk.risk === 'MEMORY' ? lacksMemory : lacksDiskSpace), why: risk.why }
+  const wait = isRefusal(plan) ? undefined : findSpaceBlocker(topology, plan, reports)
   spaceWaits.set(reports, { question, wait })
   return wait
+}
+
+function findSpaceBlocker(topology: Topology, plan: ChangePlan, reports: GatheredReports): EvictionWait | undefined {
+  const risks = spaceRisksOf(topology, plan, reports)
+  const [first] = risks.values()
+  if (first === undefined) return undefined
+  const { reason, advice } = first.risk === 'MEMORY' ? lacksMemory : lacksDiskSpace
+  return { reason, why: first.why, advice: `${advice}, or ${newNodeAdvice(topology, [...risks.keys()])}` }
 }
 
 /** Returns the number of partitions that have a replica on a node that is down. */

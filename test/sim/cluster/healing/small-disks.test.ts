@@ -66,3 +66,20 @@ test('Small disks: a new node that is too small stays joining, and tries less an
   assert.equal(cluster.topology!.members.at(-1)!.state, 'joining')
   assert.ok(!joiner.sim.diskLimit.wasFull)
 })
+
+test('Small disks: an eviction waits for a new node that is too small, and its advice ends that (slow)', () => {
+  using cluster = new UnattendedCluster('small joiner')
+  const [first, , , dead] = cluster.foundWith([{}, {}, {}, {}]) as Four
+  cluster.load(20)
+  const small = cluster.launch()
+  small.sim.diskLimit.leave(0)
+  cluster.pass(5000)
+  cluster.destroy(dead)
+  cluster.expectWait('diskSpace')
+  const [outlook] = cluster.running.flatMap(({ sim }) => sim.node.healer.outlooks ?? [])
+  const advice = `Free some space, or add a larger node and run "sunwise cluster leave ${small.nodeId}"`
+  assert.equal(outlook!.wait!.advice, advice)
+  cluster.launch()
+  assert.ifError(cluster.wait(first.change({ type: 'leave', nodeIds: [small.nodeId] })).error)
+  cluster.settle(cluster.running.filter((node) => node !== small))
+})
