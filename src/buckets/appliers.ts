@@ -4,8 +4,8 @@ import { AvailableApplier } from './available/apply.ts'
 import { MergingApplier } from './merging/apply.ts'
 import { StrongApplier } from './strong/apply.ts'
 
-export const appliersOf: ShardOptions['appliersOf'] = (writer, counts, { commandFailed }) => [
+export const appliersOf: ShardOptions['appliersOf'] = (writer, counts, events) => [
   new AvailableApplier(writer, counts),
   new MergingApplier(writer),
-  new StrongApplier(writer, commandFailed),
+  new StrongApplier(writer, events),
 ]

@@ -151,7 +151,8 @@ export type TransactRequestOptions = Pick<
     readonly slotLock?: SlotLock | undefined
     /**
      * For a transaction that only reads. If its values are large, it waits for this much memory
-     * (buckets/router/read-memory.ts). If they are even larger, it fails with RESPONSE_LIMIT.
+     * (buckets/router/read-memory.ts). If they are even larger, it fails with RESPONSE_LIMIT. With
+     * `slotLock` it does not wait, so the caller must limit the number of such transactions.
      */
     readonly readBytesMax?: number | undefined
   }

@@ -24,6 +24,7 @@ import type { ActorId } from '../model/versions/version-set.ts'
 import { DiskProbe } from '../os/disk/disk-probe.ts'
 import { DiskTimeline } from '../os/disk/disk-timeline.ts'
 import { DiskTimer, diskTimerWordsOf } from '../os/disk/disk-timer.ts'
+import { countCopied } from '../os/garbage.ts'
 import { GroupCommit } from '../os/group-commit.ts'
 import { nativeCrc32, zstd } from '../os/native-codecs.ts'
 import { HostRandom } from '../os/random.ts'
@@ -163,6 +164,7 @@ const shard = new Shard(
     },
     resumed: () => loop.schedule(),
     failed: fail,
+    copied: countCopied,
     commandFailed: (thrown) => logger.emit('node.error', { what: 'A Redis command failed', error: stackOf(thrown) }),
   },
 )

@@ -10,6 +10,7 @@
  * released is ordinary garbage.
  */
 import { releasedBytesMin } from './free-memory.ts'
+import { countCopied } from './garbage.ts'
 
 /** The number of unfinished socket writes of each tracked buffer. `MGET a a` has two. */
 const writesByBuffer = new WeakMap<ArrayBufferLike, number>()
@@ -21,7 +22,10 @@ export function trackBuffer<Bytes extends Uint8Array>(bytes: Bytes): Bytes {
 }
 
 /** Returns uninitialized memory for a response of the router. */
-export const allocateTracked = (bytes: number): Buffer => trackBuffer(Buffer.allocUnsafe(bytes))
+export function allocateTracked(bytes: number): Buffer {
+  countCopied(bytes)
+  return trackBuffer(Buffer.allocUnsafe(bytes))
+}
 
 /**
  * Keeps a tracked buffer until `releaseAfterWrite` is called. Returns false if it is not tracked.

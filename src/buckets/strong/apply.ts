@@ -24,6 +24,7 @@ import type { Applier } from '../../engine/shard/key-writer.ts'
 import { type BlockReason, type KeyWriter, malformed, noActorIndex, notInPlace } from '../../engine/shard/key-writer.ts'
 import { needsMoreSpace } from '../../engine/shard/record-growth.ts'
 import { intentKeyOf, isReservedKey } from '../../engine/shard/reserved-keys.ts'
+import type { ShardEvents } from '../../engine/shard/shard.ts'
 import { ByteRange } from '../../engine/storage/byte-range.ts'
 import { KeptRecords } from '../../engine/storage/found-record.ts'
 import { addressAfter, offsetInSlab } from '../../engine/storage/memory/arena.ts'
@@ -70,7 +71,7 @@ export class StrongApplier implements Applier {
   readonly kinds = [FrameKind.apply, FrameKind.step]
   readonly #writer: KeyWriter
   readonly #store: ShardStore
-  readonly #commandFailed: (thrown: unknown) => void
+  readonly #events: ShardEvents
   readonly #hash: KeyHash
   readonly #undoLogs = new UndoLogs()
   readonly #kept = new KeptRecords()
@@ -85,10 +86,10 @@ export class StrongApplier implements Applier {
   /** The last sequence that this shard has used in a ballot. -1 until its first step after a start. */
   #sequence = -1
 
-  constructor(writer: KeyWriter, commandFailed: (thrown: unknown) => void) {
+  constructor(writer: KeyWriter, events: ShardEvents) {
     this.#writer = writer
     this.#store = writer.store
-    this.#commandFailed = commandFailed
+    this.#events = events
     this.#hash = new KeyHash(writer.store.options.hashSeed)
   }
 
@@ -112,6 +113,7 @@ export class StrongApplier implements Applier {
     if (blockReason !== notInPlace) return blockReason
     const beganMs = clock.monotonicMs()
     const decoded = this.#applyDecoded()
+    this.#events.copied?.(this.#store.workBytes)
     this.#store.workBytes += Math.floor(workBytesPerMs * (clock.monotonicMs() - beganMs))
     // The shard caches the time between requests, and that time is stale after a long step.
     time.forget()
@@ -332,7 +334,7 @@ export class StrongApplier implements Applier {
     try {
       return runCommandSequence(operand, nowMs, contentOf, storeTimeOffsetMsOf(this.#writer.clock))
     } catch (thrown) {
-      this.#commandFailed(thrown)
+      this.#events.commandFailed(thrown)
       return undefined
     }
   }

@@ -263,7 +263,10 @@ export class StrongRequests implements BucketRequests {
     const problem = checkTransaction(bucket, requested, options)
     if (problem !== undefined) return done(problem, undefined)
     const { readBytesMax, timeoutMs = Limits.timeoutMsDefault, user } = options
-    if (readBytesMax === undefined) return this.#transact(bucket, requested, options, undefined, done)
+    // The holder of a slot lock must not wait for memory, because the reads that hold that memory
+    // may wait for its lock.
+    if (readBytesMax === undefined || options.slotLock !== undefined)
+      return this.#transact(bucket, requested, options, readBytesMax, done)
     const { clock, readMemory } = this.#parts
     const deadlineMs = clock.monotonicMs() + timeoutMs
     const repeat = (release: () => void): void => {

@@ -52,6 +52,8 @@ export type ShardEvents = {
   readonly failed: (error: SunwiseError) => void
   /** A Redis command sequence threw, which is a bug. Its request fails and changes nothing. */
   readonly commandFailed: (thrown: unknown) => void
+  /** A step has read, written or returned this many bytes, and its copies are now garbage. */
+  readonly copied?: (bytes: number) => void
 }
 
 /** Maximum time that one iteration spends on requests that waited for a slot lock. */

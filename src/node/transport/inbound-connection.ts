@@ -8,6 +8,7 @@ import type { Socket } from 'node:net'
 import { plainBytes } from '../../base/bytes.ts'
 import type { Respond } from '../../cluster/replica/peer-network.ts'
 import { ConnectionLimits, PeerLimits } from '../../config.ts'
+import { countCopied } from '../../os/garbage.ts'
 import { encodeFrame, FrameDecoder, type FrameFault, FrameType, frameHeaderBytes, responseBytesMax } from './frame.ts'
 import {
   commonVersion,
@@ -128,6 +129,7 @@ export class InboundConnection {
     this.heardMs = nowMs()
     const fault = this.#decoder.push(bytes, (type, frame, start, end) => {
       counters.framesReceived++
+      countCopied(end - start)
       return this.#takeFrame(type, frame, start, end)
     })
     if (fault !== undefined) this.close(fault)

@@ -9,6 +9,7 @@ import { clientGone, tooLate } from '../../../cluster/request-errors.ts'
 import { Limits } from '../../../config.ts'
 import type { ReadOptions } from '../../../model/requests.ts'
 import { countDropped } from '../../../os/free-memory.ts'
+import { countCopied } from '../../../os/garbage.ts'
 import { ReplyMemory } from '../../reply-memory.ts'
 import { type HttpRequest, waitMsMin } from './http-request.ts'
 
@@ -96,6 +97,7 @@ class BulkRun<Result> {
 
   #reserve(result: Result): boolean {
     this.#bytes = this.#bulk.sizeOf(result)
+    countCopied(this.#bytes)
     return this.#request.reserveResponse(this.#bytes)
   }
 

@@ -28,7 +28,7 @@ import type {
   TransactRequestOptions,
 } from '../../../model/requests.ts'
 import type { Content } from '../../../model/versions/mutation.ts'
-import { countDropped } from '../../../os/free-memory.ts'
+import { discardBuffer } from '../../../os/response-buffers.ts'
 import { FairQueue } from '../../fair-queue.ts'
 import type { Services } from '../../services.ts'
 import { notWritten } from '../errors.ts'
@@ -70,7 +70,7 @@ type Waiting = Submission & {
 }
 
 /** A consistent snapshot of keys. Keys without a value have no ETag. */
-type Copy = { readonly contents: Map<string, Content | undefined>; readonly etags: Map<string, ETag>; bytes: number }
+type Copy = { readonly contents: Map<string, Content | undefined>; readonly etags: Map<string, ETag> }
 
 /**
  * The time and the random seed of a group. They stay the same when it runs again with more keys,
@@ -81,7 +81,7 @@ type Fixed = { readonly seed: number; readonly originMs: number; nowMs?: number 
 const groupJobsMax = 256
 /**
  * Maximum size of the snapshot that a group keeps while it waits for a thread. A larger one is
- * dropped, and read again when a thread is free.
+ * read only when a thread is free.
  */
 const waitingCopyBytesMax = 256 * 1024
 const tooLong = new Refusal(`ERR The script was stopped after ${RedisLimits.scriptMsMax} ms, and changed nothing`)
@@ -200,7 +200,7 @@ export class ScriptRunner {
         const keys = [...new Set([...group.flatMap((each) => each.keys), ...undeclared])]
         if (keys.length > 0) bucket ??= await (writer ?? jobs[0]!).bucketOf()
         lock.recordRead(bucket, keys)
-        const read = (): Promise<Copy> => this.#read(bucket, keys, lock.taking)
+        const read = (readBytesMax?: number) => this.#read(bucket, keys, { ...lock.taking, readBytesMax })
         const { outcome, copy } = await this.#readAndCompute(group, bucket, read, fixed)
         if (outcome === undefined) return
         if ('missing' in outcome) {
@@ -234,17 +234,16 @@ export class ScriptRunner {
   async #readAndCompute(
     group: readonly Waiting[],
     bucket: ResolvedBucket | undefined,
-    read: () => Promise<Copy>,
+    read: (bytesMax?: number) => Promise<Copy>,
     fixed: Fixed,
   ): Promise<{ readonly outcome: TaskResult | Missing | undefined; readonly copy: Copy | undefined }> {
     const { user } = group[0]!
-    let copy: Copy | undefined = await read()
     // Many groups may wait for a thread, and large copies for all of them would use too much
     // memory.
-    if (copy.bytes > waitingCopyBytesMax && !this.#threads.hasCapacity(user)) {
-      countDropped(copy.bytes)
-      copy = undefined
-    }
+    let copy = await read(waitingCopyBytesMax).catch((thrown) => {
+      if (thrown instanceof SunwiseError && thrown.code === 'RESPONSE_LIMIT') return undefined
+      throw thrown
+    })
     const outcome = await this.#threads.run(user, async () => {
       if (copy === undefined && this.#stillWanted(group).length < group.length) return undefined
       copy ??= await read()
@@ -271,7 +270,7 @@ export class ScriptRunner {
     keys: readonly string[],
     options: TransactRequestOptions,
   ): Promise<Copy> {
-    const copy: Copy = { contents: new Map(keys.map((key) => [key, undefined])), etags: new Map(), bytes: 0 }
+    const copy: Copy = { contents: new Map(keys.map((key) => [key, undefined])), etags: new Map() }
     if (bucket === undefined) return copy
     const gets = keys.map((key) => ({ op: 'get', key: toBytes(key) }) as const)
     const response = await this.#transact(bucket, gets, options)
@@ -282,7 +281,7 @@ export class ScriptRunner {
       // The value may be a view of a larger pooled buffer. Copy it, or the whole buffer would be
       // cloned to the script's thread.
       copy.contents.set(keys[index]!, { value: new Uint8Array(value), contentType, expiresAtMs })
-      copy.bytes += value.length
+      discardBuffer(value)
       copy.etags.set(keys[index]!, result.response.etag!)
     }
     return copy

@@ -14,6 +14,7 @@ import { Keyspace, replyTooLarge } from '../../../model/redis/keyspace.ts'
 import { isError, type Reply, type RespVersion, replyBytes, writeReply } from '../../../model/redis/reply.ts'
 import { tooMuchWork } from '../../../model/redis/work.ts'
 import type { Content } from '../../../model/versions/mutation.ts'
+import { countCopied } from '../../../os/garbage.ts'
 import { Engine } from './engine.ts'
 import { MissingKeys, ScriptCommands } from './script-commands.ts'
 import type { Job, Missing, ScriptJobResult, TaskResult, WatchedTask } from './task.ts'
@@ -36,6 +37,7 @@ const engines = new Map<string, Engine>()
 
 export function runTask(task: WatchedTask): TaskResult | Missing {
   const { owner, jobs, contents, nowMs, valueBytesMax, ttlMs, running } = task
+  for (const content of contents.values()) countCopied(content?.value.length ?? 0)
   const changes = new Map<string, Content | undefined>()
   const contentOf = (key: string): Content | undefined => (changes.has(key) ? changes : contents).get(key)
   const results: ScriptJobResult[] = []
