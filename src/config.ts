@@ -586,6 +586,7 @@ export type Config = {
 export const ConfigDefaults = {
   /** 0 derives the number from the machine (node/node-config.ts). */
   shards: 0,
+  /** Less if the memory limit requires it (node/memory-limit.ts). */
   memoryBytes: 1 * GiB,
   durability: 'sync',
   syncIntervalMs: 100,
@@ -635,23 +636,6 @@ export const backupsKeptDefault = 7
  */
 export function httpBytesMax(share: number, { memoryBytes, shards }: Pick<Config, 'memoryBytes' | 'shards'>): number {
   return Math.max(ConnectionLimits.httpBytesMin, Math.floor((share * memoryBytes) / shards))
-}
-
-/**
- * Returns the maximum resident memory of a process in bytes, without the heap of an embedding
- * application. It is the budget plus a tenth, plus 220 MB for the engine and its threads with two
- * shards.
- */
-export function residentBytesMax(memoryBytes: number): number {
-  return Math.round(1.1 * memoryBytes + 220e6)
-}
-
-/**
- * Like `residentBytesMax`, for a member of a cluster. It needs a tenth more, and a small budget
- * does not cover its node thread and hash trees.
- */
-export function memberResidentBytesMax(memoryBytes: number): number {
-  return Math.round(1.1 * residentBytesMax(Math.max(256 * MiB, memoryBytes)))
 }
 
 /**

@@ -11,6 +11,9 @@
  * @module sunwise
  */
 
+import { hostname } from 'node:os'
+import { memoryWarningOf } from './node/memory-limit.ts'
+import { EventLog, type LoggedEvent } from './node/monitoring/event-log.ts'
 import { settled } from './os/settled.ts'
 import './os/require-node.ts'
 import { roundMs } from './base/duration.ts'
@@ -38,7 +41,7 @@ import { withinLimits } from './node/embedded/call-limits.ts'
 import { httpOf } from './node/embedded/embedded-http.ts'
 import { memberOf } from './node/embedded/embedded-member.ts'
 import { EmbeddedStore } from './node/embedded/embedded-store.ts'
-import { libraryErrorOf } from './node/embedded/library-errors.ts'
+import { libraryErrorOf, withOptionNames } from './node/embedded/library-errors.ts'
 import { LocalBucket } from './node/embedded/local-bucket.ts'
 import { LocalTransport } from './node/embedded/local-transport.ts'
 import {
@@ -106,6 +109,8 @@ async function openStore(options: OpenOptions): Promise<LocalStore> {
 /** A test suite may have many temporary stores open at once. */
 const temporaryDefaults = { ...ConfigDefaults, shards: 1, memoryBytes: 128 * 2 ** 20 }
 
+const warnProcess = ({ message }: LoggedEvent): void => process.emitWarning(message, 'SunwiseWarning')
+
 async function openIn(
   directory: string,
   options: OpenOptions,
@@ -117,7 +122,7 @@ async function openIn(
     directory,
     shards: options.shards ?? defaults.shards,
     // Callers often pass a fraction of the machine's memory.
-    memoryBytes: Math.floor(options.memoryBytes ?? defaults.memoryBytes),
+    memoryBytes: options.memoryBytes === undefined ? undefined : Math.floor(options.memoryBytes),
     durability: options.durability ?? ConfigDefaults.durability,
     syncIntervalMs: options.syncIntervalMs ?? ConfigDefaults.syncIntervalMs,
     valueBytesMax: options.valueBytesMax ?? ConfigDefaults.valueBytesMax,
@@ -126,7 +131,14 @@ async function openIn(
     scrubBytesPerSecond: options.scrubBytesPerSecond,
     repairBytesPerSecond: options.repairBytesPerSecond,
   }
-  const config = configOf(settings, { isMember: member !== undefined })
+  const use = { isMember: member !== undefined, isEmbedded: true, memoryBytesDefault: defaults.memoryBytes }
+  const config = configOf(settings, use)
+  const writeEvent = eventWriterOf(options.logger)
+  const warning = memoryWarningOf(config, use)
+  if (warning !== undefined) {
+    const fields = { problem: withOptionNames(warning.problem), advice: withOptionNames(warning.advice) }
+    new EventLog(writeEvent ?? warnProcess, hostname()).emit('memory.overcommitted', fields)
+  }
   const start = {
     isTemporary,
     signal: options.signal,
@@ -134,7 +146,7 @@ async function openIn(
     lockTimeoutMs: timeLimitOf('lockTimeoutMs', options.lockTimeoutMs ?? 0),
     joinTimeoutMs: timeLimitOf('joinTimeoutMs', options.joinTimeoutMs ?? joinTimeoutMsDefault),
   }
-  return new InProcessStore(await EmbeddedStore.open(config, eventWriterOf(options.logger), member, start))
+  return new InProcessStore(await EmbeddedStore.open(config, writeEvent, member, start))
 }
 
 /** A node of the cluster, as seen by this node. */

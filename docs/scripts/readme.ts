@@ -50,7 +50,7 @@ import {
   repairTable,
   scaleTables,
 } from './scale.ts'
-import { billionTable, deploymentTable, largeTable, memoryText, readLarge } from './storage-sizing.ts'
+import { billionTable, containerTable, deploymentTable, largeTable, memoryText, readLarge } from './storage-sizing.ts'
 
 const root = join(import.meta.dirname, '..', '..')
 
@@ -796,6 +796,7 @@ export async function generatedSections(): Promise<Readonly<Record<string, strin
     'bench-setups': setupTable(benchmarks),
     deployments: ifRatesMeasured(benchmarks, () => deploymentTable(benchmarks, readLarge(root))),
     memory: memoryText(),
+    container: containerTable(),
     sizing: ifRatesMeasured(benchmarks, () => sizingTable(benchmarks)),
     machines: machinesTable(benchmarks),
     'moving-data': movingDataTables(benchmarks),

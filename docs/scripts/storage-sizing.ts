@@ -6,7 +6,9 @@ import { machinesFor } from '../../native-free-bench/report/sizing.ts'
 import type { LargeEvidence, LargeSize } from '../../native-free-bench/soak/large-node-run.ts'
 import { nodeSamplesOf } from '../../native-free-bench/soak/recording.ts'
 import { readPublishedRun, runNames } from '../../native-free-bench/soak/report.ts'
-import { memberResidentBytesMax, residentBytesMax, StorageLimits } from '../../src/config.ts'
+import { ConfigDefaults, StorageLimits } from '../../src/config.ts'
+import { sizesOf } from '../../src/node/node-config.ts'
+import { leastMemoryBytes, residentBytesMax } from '../../src/threads/memory-plan.ts'
 import { originOf, tableLines } from './scale.ts'
 
 const GiB = 2 ** 30
@@ -86,13 +88,37 @@ export function largeTable(evidence: LargeEvidence): string {
   return lines.join('\n')
 }
 
+/** Shows the memory that a node on two cores chooses under some limits. */
+export function containerTable(): string {
+  const MiB = 2 ** 20
+  const limitsMiB = [512, 1024, 2048, 8192]
+  const row = (name: string, memoryBytes: 'max' | undefined, use: { isMember: boolean; isEmbedded?: boolean }) => {
+    const leastMiB = Math.ceil(residentBytesMax(leastMemoryBytes({ ...ConfigDefaults, shards: 1 }), use) / MiB)
+    const cellOf = (limitMiB: number): string => {
+      if (limitMiB < leastMiB) return 'refused'
+      const sizes = sizesOf({ ...ConfigDefaults, memoryBytes }, { ...use, cores: 2, limitBytes: limitMiB * MiB })
+      return text(sizes.memoryBytes / MiB)
+    }
+    return [name, ...limitsMiB.map(cellOf), text(leastMiB)]
+  }
+  return tableLines(
+    ['Limit, MiB', ...limitsMiB.map((limitMiB) => text(limitMiB)), 'Least limit'],
+    [
+      row('Single server', undefined, { isMember: false }),
+      row('Embedded store', undefined, { isMember: false, isEmbedded: true }),
+      row('Member', undefined, { isMember: true }),
+      row('Member with `--memory max`', 'max', { isMember: true }),
+    ],
+  ).join('\n')
+}
+
 /** Compares the planned memory of a member with the peaks of the long runs. */
 export function memoryText(): string {
   const sentences = runNames
     .flatMap((name) => readPublishedRun(name) ?? [])
     .map(({ setup, samples }) => {
       const peak = Math.max(...nodeSamplesOf(samples).map((node) => node.residentBytesPeak))
-      return `With \`--memory ${setup.memoryBytes / 2 ** 20}mb\`, a member's plan is ${text(memberResidentBytesMax(setup.memoryBytes) / 1e6)} MB, and a long run peaked at ${text(peak / 1e6)} MB.`
+      return `With \`--memory ${setup.memoryBytes / 2 ** 20}mb\`, a member's plan is ${text(residentBytesMax(setup.memoryBytes, { isMember: true }) / 1e6)} MB, and a long run peaked at ${text(peak / 1e6)} MB.`
     })
   return sentences.join('\n')
 }
@@ -115,7 +141,7 @@ function storageFor(
   const memoryGiB = Math.ceil((keys * memoryPerKey) / GiB)
   return {
     ...{ keys, liveBytes, memoryPerKey, memoryGiB },
-    processGiB: Math.ceil(memberResidentBytesMax(memoryGiB * GiB) / GiB),
+    processGiB: Math.ceil(residentBytesMax(memoryGiB * GiB, { isMember: true }) / GiB),
     diskGB: Math.ceil((overwriteFactor * liveBytes + memoryGiB * GiB) / 1e9),
   }
 }

@@ -336,6 +336,10 @@ export const EventTable = {
     (f: { freeBytes: number; directory: string }) => `The disk has space again: ${free(f)}. Writes are accepted`,
   ),
   'memory.low': warn('the memory is too small for the tables', (f: Reason) => f.reason),
+  'memory.overcommitted': warn(
+    'the memory plan exceeds the limit of the machine or the container',
+    (f: { problem: string; advice: string }) => `${f.problem}. The system may kill the node, so ${f.advice}`,
+  ),
   'storage.damaged': error('a table is damaged', (f: Shard & Failure) => `Shard ${f.shard}: ${f.error}`, summed),
   'storage.error': error(
     'a flush, a compaction or a check failed',

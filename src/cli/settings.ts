@@ -232,10 +232,10 @@ const rows = {
   },
   memory: {
     argument: '<size>',
-    help: 'memory for data, caches and queues',
-    expected: 'a size of at least 16mb such as 512mb or 1gb',
-    fallback: '1gb',
-    parse: between(16 * 1024 ** 2, Number.MAX_SAFE_INTEGER, parseBytes),
+    help: 'memory for data, caches and queues. max is as much as the machine or the container allows. If not set, 1gb or max, whichever is less',
+    expected: 'a size of at least 16mb such as 512mb or 1gb, or max',
+    fallback: undefined,
+    parse: (text: string) => oneOf('max')(text) ?? between(16 * 1024 ** 2, Number.MAX_SAFE_INTEGER, parseBytes)(text),
   },
   durability: {
     argument: '<level>',
@@ -404,7 +404,7 @@ export type SettingSources = {
 
 /** The values of all settings. A value is undefined if it was not given and has no default. */
 export type ResolvedSettings = {
-  readonly values: Partial<SettingValues> & Omit<SettingValues, 'dataDir' | 'redis' | 'peer' | 'weight'>
+  readonly values: Partial<SettingValues> & Omit<SettingValues, 'dataDir' | 'redis' | 'peer' | 'weight' | 'memory'>
   readonly warnings: readonly string[]
 }
 

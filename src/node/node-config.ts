@@ -2,9 +2,10 @@
 import { SunwiseError } from '../base/errors.ts'
 import { type Config, ConfigDefaults, Limits, ThreadLimits } from '../config.ts'
 import { realPathOf } from '../os/disk/pinned-directory.ts'
-import { machineCores, machineMemoryBytes } from '../os/machine.ts'
-import { shardsCarriedBy } from '../threads/memory-plan.ts'
+import { machineCores } from '../os/machine.ts'
+import { segmentBytesOf } from '../threads/memory-plan.ts'
 import { checkDirectoryName } from './data-directory/directory-name.ts'
+import { fitMemory, type MemorySetting, type MemoryUse } from './memory-limit.ts'
 
 /** Whether the node is a member of a cluster, and the cores that it may use. Default: all. */
 type CoreUse = { readonly isMember: boolean; readonly cores?: number }
@@ -17,44 +18,41 @@ export function shardsForCores({ isMember, cores = machineCores() }: CoreUse): n
   return Math.max(1, isMember ? cores - 1 : cores)
 }
 
-/** Returns the number of shards for the setting `0`: as many as the cores and the memory allow. */
-export function defaultShards(memory: Pick<Config, 'memoryBytes' | 'valueBytesMax'>, use: CoreUse): number {
-  return Math.max(1, Math.min(ThreadLimits.shardsMax, shardsForCores(use), shardsCarriedBy(memory)))
+type SizeOptions = Pick<Config, 'shards' | 'valueBytesMax'> & { readonly memoryBytes: MemorySetting }
+
+/**
+ * Completes the memory and the shards. `shards: 0` becomes as many as the cores and the memory allow.
+ * @throws BAD_CONFIG
+ */
+export function sizesOf(options: SizeOptions, use: CoreUse & MemoryUse): Pick<Config, keyof SizeOptions> {
+  return fitMemory(options.memoryBytes, options, Math.min(ThreadLimits.shardsMax, shardsForCores(use)), use)
 }
 
 type Defaulted = 'segmentBytes' | 'compression' | 'scrubBytesPerSecond' | 'repairBytesPerSecond' | 'slowRequestMs'
 
-/** The user's settings. With `shards: 0`, `defaultShards` chooses the number. */
-export type ConfigOptions = Omit<Config, Defaulted> & { readonly [Name in Defaulted]?: Config[Name] | undefined }
+/** The user's settings. */
+export type ConfigOptions = Omit<Config, Defaulted | 'memoryBytes'> &
+  SizeOptions & { readonly [Name in Defaulted]?: Config[Name] | undefined }
 
 /** Adds defaults to the user's settings and checks them. @throws BAD_CONFIG */
-export function configOf(options: ConfigOptions, use: CoreUse): Config {
+export function configOf(options: ConfigOptions, use: CoreUse & MemoryUse): Config {
   const check = (isGood: boolean, what: string): void => {
     if (!isGood) throw new SunwiseError('BAD_CONFIG', `Cannot start: ${what}`)
   }
   check(!('Deno' in globalThis), 'the store does not run on Deno. Use Node, or connect to a server with sunwise/client')
   check(typeof options.directory === 'string' && options.directory !== '', 'the data directory must be a path')
   checkDirectoryName(options.directory)
-  check(Number.isSafeInteger(options.memoryBytes) && options.memoryBytes > 0, 'memory must be a number of bytes')
-  const machineBytes = machineMemoryBytes()
-  if (options.memoryBytes > machineBytes) {
-    const [wanted, present, advised] = [options.memoryBytes, machineBytes, 0.8 * machineBytes].map(
-      (bytes) => `${Math.floor(bytes / 2 ** 20)}mb`,
-    )
-    check(
-      false,
-      `--memory ${wanted} is more than the ${present} that the machine or the container has; use at most --memory ${advised}`,
-    )
-  }
+  const { memoryBytes, shards } = options
+  if (typeof memoryBytes === 'number')
+    check(Number.isSafeInteger(memoryBytes) && memoryBytes > 0, 'memory must be a number of bytes')
   check(
     Number.isInteger(options.valueBytesMax) &&
       options.valueBytesMax >= 1 &&
       options.valueBytesMax <= Limits.valueBytesMax,
     `the largest value must be 1 to ${Limits.valueBytesMax} bytes`,
   )
-  const shards = options.shards === 0 ? defaultShards(options, use) : options.shards
   check(
-    Number.isInteger(shards) && shards >= 1 && shards <= ThreadLimits.shardsMax,
+    Number.isInteger(shards) && shards >= 0 && shards <= ThreadLimits.shardsMax,
     `shards must be 1 to ${ThreadLimits.shardsMax}`,
   )
   check(options.syncIntervalMs >= 1 && options.syncIntervalMs <= 60_000, 'the sync interval must be 1 to 60000 ms')
@@ -72,11 +70,14 @@ export function configOf(options: ConfigOptions, use: CoreUse): Config {
     slowRequestMs >= 1 && slowRequestMs <= Limits.timeoutMsMax,
     `the time of a slow request must be 1 to ${Limits.timeoutMsMax} ms`,
   )
+  const sizes = sizesOf(options, use)
+  // Throws if the memory is too small for the shards.
+  segmentBytesOf({ ...sizes, segmentBytes, isMember: use.isMember })
   const directory = realPathOf(options.directory)
   return {
     ...options,
+    ...sizes,
     directory,
-    shards,
     compression,
     scrubBytesPerSecond,
     repairBytesPerSecond,

@@ -21,7 +21,7 @@ import { SharedReplicaMap } from '../cluster/replica/shared-replica-map.ts'
 import { StoreClock, wallClockOf } from '../cluster/time/store-clock.ts'
 import { TimeAgreement } from '../cluster/time/time-agreement.ts'
 import { anonymous } from '../cluster/topology/requester.ts'
-import { type Config, memberResidentBytesMax, residentBytesMax, shardHeapBytesMax } from '../config.ts'
+import { type Config, shardHeapBytesMax } from '../config.ts'
 import { segmentsOnDisk } from '../engine/storage/log/log-recovery.ts'
 import { ControlWord, createShardMemory, planShard, type ShardMemory } from '../engine/storage/shard-memory.ts'
 import { reserveBytesOf } from '../engine/storage/space/disk-reserve.ts'
@@ -36,7 +36,7 @@ import { HostClock } from '../os/clock.ts'
 import { HostDisk } from '../os/disk/disk.ts'
 import { DiskMonitor } from '../os/disk/disk-monitor.ts'
 import { checkPinned, type PinnedDirectory } from '../os/disk/pinned-directory.ts'
-import { compactionThreads, shardBudgetOf, youngHeapMiB } from '../threads/memory-plan.ts'
+import { compactionThreads, residentBytesMax, shardBudgetOf, youngHeapMiB } from '../threads/memory-plan.ts'
 import type {
   AdminRequest,
   FromThread,
@@ -194,7 +194,9 @@ export class Node {
     this.#role.tickClock()
     // A member publishes the id later, because it may still join another cluster.
     if (!isMember) this.publishStoreId()
-    this.#jobs = new ShardJobs(lock.directory, (error) => this.#diskMonitor.jobEnded(error))
+    this.#jobs = new ShardJobs(lock.directory, compactionThreads(options.config), (error) =>
+      this.#diskMonitor.jobEnded(error),
+    )
     this.#tableCommits = new TableCommits({
       catalog,
       shards: this.shards,
@@ -468,7 +470,7 @@ export class Node {
         controls: this.memories.map(({ control }) => control),
         disk: this.#diskMonitor.reserve,
         isDiskStalled: this.isDiskStalled,
-        memoryBytesMax: (isMember ? memberResidentBytesMax : residentBytesMax)(config.memoryBytes),
+        memoryBytesMax: residentBytesMax(config.memoryBytes, { ...config, isMember }),
         crashes: this.workers.crashes,
         impacts: () => this.status.impacts(),
         problems: () => [...new Set(this.status.findings.map(({ kind }) => kind))],
@@ -562,7 +564,7 @@ export class Node {
         logSecret: this.#logRow.secret,
         budgetBytes: this.#budgetBytes,
         memoryBytes: config.memoryBytes,
-        compactionThreads: compactionThreads(),
+        compactionThreads: compactionThreads(config),
         actor: { low: this.#actor.row.low, high: this.#actor.row.high },
         syncIntervalMs: config.syncIntervalMs,
         compression: config.compression,

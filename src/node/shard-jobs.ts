@@ -18,8 +18,8 @@ export class ShardJobs {
   /** The number of slow table reads of all shards, at the latest call of `adjustRate`. */
   #slowReads = 0
 
-  constructor(directory: PinnedDirectory, jobEnded: DiskMonitor['jobEnded']) {
-    this.#pool = new JobPool(directory)
+  constructor(directory: PinnedDirectory, compactionThreads: number, jobEnded: DiskMonitor['jobEnded']) {
+    this.#pool = new JobPool(directory, compactionThreads)
     this.#jobEnded = jobEnded
   }
 

@@ -13,7 +13,6 @@ import { isShortage } from '../os/resource-limits.ts'
 import { moduleUrl, workerOptions } from '../os/worker-options.ts'
 import type { JobRate } from './compaction-throttle.ts'
 import { JobControl, type JobResult, type JobTask } from './job-task.ts'
-import { compactionThreads } from './memory-plan.ts'
 import { errorOf } from './thread-errors.ts'
 
 /** Maximum number of jobs that wait or run. Further ones get OVERLOADED and are retried. */
@@ -31,6 +30,7 @@ const threadIdleMs = 1_000
 
 export class JobPool implements Jobs {
   readonly #directory: JobTask['directory']
+  readonly #compactionThreads: number
   readonly #control = new SharedArrayBuffer(12)
   #urgent: Promise<Piscina> | undefined
   #background: Promise<Piscina> | undefined
@@ -38,7 +38,8 @@ export class JobPool implements Jobs {
   #isClosed = false
 
   /** `directory` is the root of the jobs' disk. */
-  constructor(directory: JobTask['directory']) {
+  constructor(directory: JobTask['directory'], compactionThreads = 1) {
+    this.#compactionThreads = compactionThreads
     this.#directory = directory
   }
 
@@ -51,7 +52,7 @@ export class JobPool implements Jobs {
       )
     }
     const isThrottled = kind !== 'flush' && kind !== 'ingest'
-    if (isThrottled) this.#background ??= makePool(compactionThreads())
+    if (isThrottled) this.#background ??= makePool(this.#compactionThreads)
     else this.#urgent ??= makePool(1)
     const pool = isThrottled ? this.#background! : this.#urgent!
     const task: JobTask = { kind, input, directory: this.#directory, control: this.#control, isThrottled }

@@ -80,7 +80,7 @@ test('Settings: every default passes its own check', () => {
     assert.equal(values[name] === undefined, SettingTable[name].fallback === undefined, name)
   }
   assert.deepEqual(values.http, { host: '127.0.0.1', port: 7070 })
-  assert.deepEqual([values.memory, values.durability, values.shards], [1024 ** 3, 'sync', 0])
+  assert.deepEqual([values.memory, values.durability, values.shards], [undefined, 'sync', 0])
 })
 
 test('Settings: flags, environment variables and keys have matching names', () => {

@@ -7,8 +7,8 @@ import { parseAllDocuments } from 'yaml'
 import { parseDurationMs } from '../../src/base/duration.ts'
 import { parseBytes } from '../../src/cli/quantity.ts'
 import { resolveSettings, SettingTable } from '../../src/cli/settings.ts'
-import { memberResidentBytesMax } from '../../src/config.ts'
 import { routes } from '../../src/server/http/routes/routes.ts'
+import { residentBytesMax } from '../../src/threads/memory-plan.ts'
 
 export type Yaml = undefined | string | readonly Yaml[] | YamlMapping
 export type YamlMapping = { readonly [key: string]: Yaml }
@@ -112,11 +112,12 @@ export function assertSecure(settings: Settings): void {
 /**
  * Checks that a memory limit covers the plan of a member, and is at most 50% larger than necessary.
  */
-export function assertFits(limit: string, memoryBytes: number): void {
+export function assertFits(limit: string, { memory, shards }: Settings): void {
+  assert.ok(typeof memory === 'number')
   const bytes = parseBytes(limit.replace(/i$/, ''))
   assert.ok(bytes !== undefined, `${limit} is a size`)
-  const least = memberResidentBytesMax(memoryBytes)
-  assert.ok(bytes >= least && bytes <= 1.5 * least, `${limit} for a budget of ${memoryBytes} bytes`)
+  const least = residentBytesMax(memory, { shards, isMember: true })
+  assert.ok(bytes >= least && bytes <= 1.5 * least, `${limit} for a budget of ${memory} bytes`)
 }
 
 /** Maximum time to close after a drain. */

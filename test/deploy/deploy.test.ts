@@ -160,7 +160,7 @@ test('Deploy: compose.yaml configures a three-node cluster with sufficient memor
     assert.equal(word(service, 'volumes', 1), `${word(composition, 'services', 'setup', 'volumes', 0)}:ro`)
     assert.equal(word(service, 'image'), image)
     assert.equal(word(service, 'pull_policy'), 'never', 'No image is published')
-    assertFits(word(service, 'mem_limit'), settings.memory)
+    assertFits(word(service, 'mem_limit'), settings)
     assertStops(word(service, 'stop_grace_period'), settings.drainTimeout)
     const [port] = list(service, 'ports')
     const [, host, outside, inside] = /^(.+):(\d+):(\d+)$/.exec(port as string)!
@@ -223,7 +223,7 @@ test('Deploy: the systemd unit has valid settings, time to drain, and enough mem
   const settings = settingsOf(variablesOfFile(textOf('deploy', 'systemd', 'sunwise.env')), flags)
   assert.ok(settings.dataDir?.startsWith(`/var/lib/${directive('StateDirectory')}/`))
   assertStops(directive('TimeoutStopSec'), settings.drainTimeout)
-  assertFits(directive('MemoryMax'), settings.memory)
+  assertFits(directive('MemoryMax'), settings)
   assert.deepEqual([settings.http.port, settings.peer], [Number(httpPort), undefined])
   assertSecure(settings)
   assert.ok(settings.join.length === 3 && settings.join.every((address) => address.endsWith(`:${peerPort}`)))

@@ -5,10 +5,10 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { parse } from 'yaml'
+import { residentBytesMax } from '../../src/threads/memory-plan.ts'
 import { lacksProgram } from '../support/facilities.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import {
-  assertFits,
   assertSecure,
   assertStops,
   at,
@@ -30,6 +30,8 @@ const setFlags = (values: readonly string[]): string[] => values.flatMap((value)
 const render = (...values: string[]): Release =>
   new Release(helm('template', 'sunwise', chart, '-n', 'shop', ...setFlags(values)))
 const settingsIn = (release: Release) => settingsOf(environmentOf(release.podOf('StatefulSet'), 'sunwise-0', 'zone-a'))
+
+const limitMiBMin = Math.ceil(residentBytesMax(0, { isMember: true }) / 2 ** 20)
 
 const withBackup = ['backup.enabled=true', 'backup.upload.image=tools:1', 'backup.upload.command=store']
 
@@ -70,7 +72,7 @@ describe('Helm chart (slow)', needsHelm, () => {
     assert.throws(() => render('replicas=2'), /replicas/)
     assert.throws(() => render('tls.secret=mine'), /secret/)
     assert.throws(() => render('resources.limits.memory=2G'), /memory/)
-    assert.throws(() => render('resources.limits.memory=575Mi'), /at least 576Mi/)
+    assert.throws(() => render(`resources.limits.memory=${limitMiBMin - 1}Mi`), new RegExp(`at least ${limitMiBMin}Mi`))
     assert.throws(() => render('join={a.example.org:7071}'), /Set site, too/)
     assert.throws(() => render('site=west', 'join={a.example.org}'), /join/)
     assert.throws(() => render(`site=${'x'.repeat(53)}`), /Choose shorter ones/)
@@ -131,8 +133,7 @@ describe('Helm chart (slow)', needsHelm, () => {
     )
     const [, seconds] = list(container, 'lifecycle', 'preStop', 'exec', 'command')
     assertStops(word(pod, 'terminationGracePeriodSeconds'), settings.drainTimeout, Number(seconds) * 1000)
-    for (const limit of ['576Mi', '1536Mi', '64Gi'])
-      assertFits(limit, settingsIn(render(`resources.limits.memory=${limit}`)).memory)
+    assert.equal(settingsIn(render(`resources.limits.memory=${limitMiBMin}Mi`)).memory, 'max')
   })
 
   test('no pod is root, has privileges, or can call the API of Kubernetes', () => {

@@ -32,6 +32,8 @@ export type HttpResponse = {
 export type StartOptions = {
   readonly flags?: readonly string[]
   readonly env?: Readonly<Record<string, string>>
+  /** Lets the server choose its memory. Otherwise it gets a small budget, unless `flags` has one. */
+  readonly hasDefaultMemory?: boolean
   /** Program to run. Default: the sources. */
   readonly program?: string
   /** Executable of Node. Default: the one that runs the test. */
@@ -62,6 +64,7 @@ export class ServerProcess extends TestProcess {
     {
       flags = [],
       env = {},
+      hasDefaultMemory = false,
       program = defaultProgram,
       node = process.execPath,
       hasOwnSession = false,
@@ -71,7 +74,7 @@ export class ServerProcess extends TestProcess {
   ) {
     const words = ['start', '--data-dir', directory, '-o', 'json', ...flags]
     if (!flags.includes('--http')) words.push('--http', '127.0.0.1:0')
-    if (!flags.includes('--memory')) words.push('--memory', '288mb')
+    if (!hasDefaultMemory && !flags.includes('--memory')) words.push('--memory', '288mb')
     const command = [...wrapper, node, program, ...words]
     if (descriptorsMax !== undefined) command.unshift('/bin/sh', '-c', `ulimit -n ${descriptorsMax}; exec "$@"`, 'sh')
     super(command, { env, detached: hasOwnSession })

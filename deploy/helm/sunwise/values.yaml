@@ -23,8 +23,8 @@ storage:
   # Default: the default class of the Kubernetes cluster.
   className: ""
 
-# The memory limit, in Mi or Gi, also sets the memory budget of a node: 80% of what is left after
-# 256Mi. Without a request, Kubernetes reserves the limit.
+# The memory limit, in Mi or Gi, also sets the memory budget of a node, as `--memory max` does.
+# Without a request, Kubernetes reserves the limit.
 resources:
   requests:
     cpu: 2

@@ -20,8 +20,9 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { SunwiseError } from '../../base/errors.ts'
 import type { HttpClient } from '../../client/http-client.ts'
 import type { DevLink } from '../../cluster/status.ts'
+import { memoryWarningOf } from '../../node/memory-limit.ts'
 import { EventLog, type LoggedEvent } from '../../node/monitoring/event-log.ts'
-import { defaultShards } from '../../node/node-config.ts'
+import { sizesOf } from '../../node/node-config.ts'
 import { type Address, formatAddress } from '../../node/transport/peer-address.ts'
 import { machineCores } from '../../os/machine.ts'
 import { version } from '../../os/version.ts'
@@ -82,18 +83,31 @@ export function devLayoutOf(context: CommandContext): DevLayout {
   return { count: sites.length, sites, ...(database && { mergingBucket: `db${database}` }) }
 }
 
-/** Settings that differ between the nodes. */
-const ownSettings: readonly SettingName[] = ['dataDir', 'name', 'http', 'redis', 'peer', 'join', 'output', 'logFormat']
+/** Settings that `dev` chooses for each node. */
+const ownSettings: readonly SettingName[] = [
+  'dataDir',
+  'name',
+  'http',
+  'redis',
+  'peer',
+  'join',
+  'output',
+  'logFormat',
+  'memory',
+  'shards',
+]
 
-/** Returns the default number of shards for each of `count` members, which share this machine's cores. */
-export function devShards(settings: Pick<CommandContext['settings'], 'memory' | 'valueMax'>, count: number): number {
-  const memory = { memoryBytes: settings.memory, valueBytesMax: settings.valueMax }
-  return defaultShards(memory, { isMember: true, cores: Math.floor(machineCores() / count) })
+/** Returns the memory and the shards for each of `count` members, which share this machine. */
+export function devSizes(settings: Pick<CommandContext['settings'], 'memory' | 'shards' | 'valueMax'>, count: number) {
+  const options = { memoryBytes: settings.memory, shards: settings.shards, valueBytesMax: settings.valueMax }
+  const use = { isMember: true, cores: Math.floor(machineCores() / count), nodes: count }
+  const sizes = sizesOf(options, use)
+  return { ...sizes, warning: memoryWarningOf(sizes, use) }
 }
 
 /** Returns the command-line options that all nodes share. They inherit the environment anyway. */
-function commonWords({ options, settings }: CommandContext, count: number): string[] {
-  const words = settings.shards === 0 ? [`--shards=${devShards(settings, count)}`] : []
+function commonWords({ options }: CommandContext): string[] {
+  const words: string[] = []
   for (const name of Object.keys(SettingTable) as SettingName[]) {
     const value = options[name]
     if (value === undefined || ownSettings.includes(name)) continue
@@ -192,7 +206,9 @@ class DevCluster {
     this.#write = logWriter(context.terminal, context.settings.logFormat)
     this.logger = new EventLog(this.#write, 'dev')
     this.#directory = context.settings.dataDir!
-    this.#words = commonWords(context, count)
+    const { memoryBytes, shards, warning } = devSizes(context.settings, count)
+    if (warning !== undefined) this.logger.emit('memory.overcommitted', warning)
+    this.#words = [`--memory=${memoryBytes}`, `--shards=${shards}`, ...commonWords(context)]
     this.#ports = [...readPeerPorts(this.#directory)]
   }
 

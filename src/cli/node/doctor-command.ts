@@ -13,19 +13,14 @@ import { join, resolve } from 'node:path'
 import { json } from 'node:stream/consumers'
 import { reasonOf, type SunwiseError } from '../../base/errors.ts'
 import { messageOf } from '../../base/events.ts'
-import {
-  ConfigDefaults,
-  ConnectionLimits,
-  httpBytesMax,
-  memberResidentBytesMax,
-  residentBytesMax,
-} from '../../config.ts'
+import { ConfigDefaults } from '../../config.ts'
 import { type ClientSecurity, checkEncryption } from '../../node/client-security.ts'
 import { ControlClient } from '../../node/data-directory/control-socket.ts'
 import { accessError, checkAccess } from '../../node/data-directory/directory-access.ts'
 import { holderOf } from '../../node/data-directory/directory-lock.ts'
 import { NodeRecord } from '../../node/data-directory/node-record.ts'
-import { defaultShards, shardsForCores } from '../../node/node-config.ts'
+import { type MemorySetting, memoryWarningOf } from '../../node/memory-limit.ts'
+import { shardsForCores, sizesOf } from '../../node/node-config.ts'
 import { type Address, formatAddress } from '../../node/transport/peer-address.ts'
 import { isLoopback, probeBind } from '../../os/address.ts'
 import { HostCatalog } from '../../os/catalog.ts'
@@ -34,7 +29,7 @@ import { existingParent } from '../../os/disk/make-directory.ts'
 import { machineCores, machineMemoryBytes } from '../../os/machine.ts'
 import { ReloadingCertificate } from '../../os/reloading-certificate.ts'
 import { listenersOf, type ProtocolName } from '../../server/protocols.ts'
-import { segmentBytesOf } from '../../threads/memory-plan.ts'
+import { residentBytesMax, segmentBytesOf } from '../../threads/memory-plan.ts'
 import type { CommandContext } from '../command-context.ts'
 import { show } from '../document.ts'
 import type { ExitCode } from '../failure.ts'
@@ -250,32 +245,33 @@ type Examined = Partial<Omit<ClientSecurity, ProtocolName>> & {
   readonly dataDir: string
   readonly http: Address
   readonly redis?: Address | undefined
-  readonly memory: number
+  readonly memory?: MemorySetting
   readonly shards: number
   readonly valueMax?: number
   readonly peer?: Address | undefined
   readonly join?: readonly unknown[]
 }
 
+const isMemberIn = ({ peer, join: seeds = [] }: Examined): boolean => peer !== undefined || seeds.length > 0
+
 /** Returns the settings that determine the threads and the memory, as `start` would complete them. */
-function layoutOf({ memory, shards, valueMax = ConfigDefaults.valueBytesMax, peer, join: seeds = [] }: Examined) {
-  const isMember = peer !== undefined || seeds.length > 0
-  const sizes = { memoryBytes: memory, valueBytesMax: valueMax }
-  return { ...sizes, isMember, shards: shards === 0 ? defaultShards(sizes, { isMember }) : shards }
+function layoutOf(settings: Examined) {
+  const { memory, shards, valueMax = ConfigDefaults.valueBytesMax } = settings
+  const isMember = isMemberIn(settings)
+  return { ...sizesOf({ memoryBytes: memory, shards, valueBytesMax: valueMax }, { isMember }), isMember }
 }
 
 /** A running node already has its memory, so free memory says nothing about it. */
 function checkMemory(settings: Examined, isRunning: boolean): Finding {
   const layout = layoutOf(settings)
-  const { memoryBytes: budgetBytes, shards, isMember } = layout
+  const { memoryBytes: budgetBytes, isMember } = layout
   // Throws if `start` would refuse the budget as too small.
   segmentBytesOf({ ...layout, segmentBytes: 0 })
   const total = machineMemoryBytes()
-  // Large request bodies in flight need memory beyond the budget.
-  const bodies = httpBytesMax(ConnectionLimits.requestBodiesShare, layout)
-  const needed = (isMember ? memberResidentBytesMax : residentBytesMax)(budgetBytes) + shards * bodies
+  const needed = residentBytesMax(budgetBytes, layout)
   const detail = `budget ${formatBytes(budgetBytes)}, up to ${formatBytes(needed)} resident, of ${formatBytes(total)}`
-  if (needed > total) return { state: 'bad', detail, advice: 'lower --memory' }
+  const warning = memoryWarningOf(layout, { isMember })
+  if (warning !== undefined) return { state: 'bad', detail, advice: warning.advice }
   if (!isRunning && total === totalmem() && needed > freemem() + freeBytesMin / 4) {
     const advice = `only ${formatBytes(freemem())} are free now; lower --memory if other programs need the rest`
     return { state: 'warning', detail, advice }
@@ -284,7 +280,8 @@ function checkMemory(settings: Examined, isRunning: boolean): Finding {
 }
 
 function checkShards(settings: Examined): Finding {
-  const { shards, isMember } = layoutOf(settings)
+  const isMember = isMemberIn(settings)
+  const shards = settings.shards || layoutOf(settings).shards
   const cores = machineCores()
   const detail = `${shards} ${shards === 1 ? 'shard' : 'shards'}, ${cores} ${cores === 1 ? 'core' : 'cores'}`
   const advised = shardsForCores({ isMember, cores })

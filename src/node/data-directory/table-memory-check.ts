@@ -4,7 +4,7 @@ import type { Config } from '../../config.ts'
 import { indexBytesByRange } from '../../engine/storage/tables/table-catalog.ts'
 import { indexBytesMax, indexBytesReserved, memoryMiBFor } from '../../engine/storage/tables/table-memory.ts'
 import type { Catalog } from '../../env.ts'
-import { type NodeLayout, shardBudgetOf } from '../../threads/memory-plan.ts'
+import { largerMemoryText, type NodeLayout, shardBudgetOf } from '../../threads/memory-plan.ts'
 import { partitionsOf } from './reshard.ts'
 
 /**
@@ -24,7 +24,7 @@ export function checkTableMemory(
   const most = Math.max(...indexBytesByRange(catalog, shardsBefore, ranges))
   const budgetBytes = shardBudgetOf(config, role)
   if (most <= indexBytesMax(budgetBytes)) return undefined
-  const advice = `start with --memory ${memoryMiBFor(most, budgetBytes, memoryBytes)}mb`
+  const advice = `start with ${largerMemoryText(memoryMiBFor(most, budgetBytes, memoryBytes), { ...config, ...role })}`
   const what = `the table filters and indexes of one shard need ${most} bytes`
   if (most <= indexBytesReserved(budgetBytes)) {
     return `Memory is low: ${what}. Writes that add data are refused; delete data, or ${advice}`

@@ -32,7 +32,10 @@ export type OpenOptions = MemberOptions &
      * changed without losing data.
      */
     readonly shards?: number | undefined
-    /** Memory budget in bytes for data in memory, ring buffers, caches and queues. Default 1 GiB. */
+    /**
+     * Memory budget in bytes for data in memory, ring buffers, caches and queues. Default: 1 GiB,
+     * or less in a small container, so that a quarter of its limit stays free for the application.
+     */
     readonly memoryBytes?: number | undefined
     /** When a write is acknowledged. Default `sync`: after fdatasync. */
     readonly durability?: Durability | undefined

@@ -13,7 +13,8 @@ import { type TestContext, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Bucket } from '../../../src/client/api/store.ts'
 import { connect } from '../../../src/client/connect.ts'
-import { memberResidentBytesMax, StorageLimits } from '../../../src/config.ts'
+import { StorageLimits } from '../../../src/config.ts'
+import { residentBytesMax } from '../../../src/threads/memory-plan.ts'
 import { succeed } from '../../cli/run-command.ts'
 import { builtProgram } from '../../support/built-program.ts'
 import { forEachConcurrently, range } from '../../support/concurrency.ts'
@@ -57,7 +58,7 @@ const startBytes = 40e6 + memoryMiB * MiB + 0.1 * partitionBytes
  * compaction of a large partition.
  */
 const peakBytesMax =
-  memberResidentBytesMax(memoryMiB * MiB) + StorageLimits.compactionBytesPerKey * buckets.length * keys
+  residentBytesMax(memoryMiB * MiB, { isMember: true }) + StorageLimits.compactionBytesPerKey * buckets.length * keys
 
 /** The site of a node is its name without the number. */
 const identityOf = (name: string): string[] => ['--name', name, '--site', name.slice(0, -1)]

@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import { test } from 'node:test'
-import { memberResidentBytesMax, residentBytesMax } from '../../../src/config.ts'
+import { residentBytesMax } from '../../../src/threads/memory-plan.ts'
 import { builtProgram } from '../../support/built-program.ts'
 import { range } from '../../support/concurrency.ts'
 import { lacksFile } from '../../support/facilities.ts'
@@ -60,5 +60,5 @@ test('Bursts of large reads keep a member within its memory plan (nightly)', opt
   await using held = new AsyncDisposableStack()
   const founders = Array.from(range(3), () => ({ directory: temporaryDirectory(t), flags, program: builtProgram() }))
   const [first] = await foundCluster(held, founders)
-  await assertBurstsFit(first!, memberResidentBytesMax(memoryMiB * 2 ** 20))
+  await assertBurstsFit(first!, residentBytesMax(memoryMiB * 2 ** 20, { isMember: true }))
 })

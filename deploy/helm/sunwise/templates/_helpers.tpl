@@ -67,16 +67,16 @@ app.kubernetes.io/managed-by: {{ (first .).Release.Service }}
 {{- end -}}
 
 {{/*
-The memory budget. A member needs 1.21 times as much plus 242 MB, and the rest caches files. That
-plan counts a budget as at least 256Mi, which is the budget of the lowest limit.
+The node computes its memory budget from the container's limit. A limit that no member accepts is
+refused here, because its pods would only fail after the installation.
 */}}
 {{- define "sunwise.memory" -}}
 {{- $limit := .Values.resources.limits.memory -}}
 {{- $mebibytes := mul (regexFind "^[0-9]+" $limit) (ternary 1024 1 (hasSuffix "Gi" $limit)) -}}
-{{- if lt $mebibytes 576 -}}
-{{- fail (printf "resources.limits.memory is %s. A node needs at least 576Mi" $limit) -}}
+{{- if lt $mebibytes 541 -}}
+{{- fail (printf "resources.limits.memory is %s. A node needs at least 541Mi" $limit) -}}
 {{- end -}}
-{{ div (mul (sub $mebibytes 256) 4) 5 }}mb
+max
 {{- end -}}
 
 {{/* The fields that the pods of the nodes and of the jobs share. */}}
