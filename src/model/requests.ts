@@ -150,9 +150,9 @@ export type TransactRequestOptions = Pick<
     /** Acquires or releases the lock on the keys' slot. Other requests for the slot wait while it is locked. */
     readonly slotLock?: SlotLock | undefined
     /**
-     * For a transaction that only reads. If its values are large, it waits for this much memory
-     * (buckets/router/read-memory.ts). If they are even larger, it fails with RESPONSE_LIMIT. With
-     * `slotLock` it does not wait, so the caller must limit the number of such transactions.
+     * For a transaction that only reads. If its values are large, it waits for up to this much
+     * memory (buckets/router/read-memory.ts). If they are even larger, it fails with RESPONSE_LIMIT.
+     * With `slotLock` it does not wait, so the caller must limit the number of such transactions.
      */
     readonly readBytesMax?: number | undefined
   }

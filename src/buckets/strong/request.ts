@@ -59,6 +59,9 @@ import { WholeTransactionScan } from './whole-transaction-scan.ts'
 /** Builds a response. The values of `results` are valid only during the call. */
 type Build<Response> = (results: readonly StrongOperationResult[], confirmation: Confirmation) => Response
 
+/** A transaction whose values exceed its allowance waits for this many times as much memory. */
+const allowanceGrowth = 16
+
 const none: readonly number[] = []
 const onlyFirst: readonly number[] = [0]
 /** Reused for each single write, until the write is encoded as a request frame. */
@@ -269,18 +272,20 @@ export class StrongRequests implements BucketRequests {
       return this.#transact(bucket, requested, options, readBytesMax, done)
     const { clock, readMemory } = this.#parts
     const deadlineMs = clock.monotonicMs() + timeoutMs
-    const repeat = (release: () => void): void => {
-      const timeLeft = { ...options, timeoutMs: deadlineMs - clock.monotonicMs() }
-      this.#transact(bucket, requested, timeLeft, readBytesMax, (error, response) => {
-        release()
-        done(error, response)
+    const expire = (): void => done(waitedTooLong('memory'), undefined)
+    const attempt = (bytes: number, leftMs: number, release?: () => void): void => {
+      const isLast = bytes >= Math.min(readBytesMax, BucketLimits.transactionResponseBytesMax)
+      // From that size on, the leader's own limit applies, which exempts the first value.
+      const allowance = bytes < BucketLimits.transactionResponseBytesMax ? bytes : undefined
+      this.#transact(bucket, requested, { ...options, timeoutMs: leftMs }, allowance, (error, response) => {
+        release?.()
+        if (isLast || error?.code !== 'RESPONSE_LIMIT') return done(error, response)
+        const nextBytes = Math.min(allowanceGrowth * bytes, readBytesMax, BucketLimits.transactionResponseBytesMax)
+        const repeat = (releaseNext: () => void) => attempt(nextBytes, deadlineMs - clock.monotonicMs(), releaseNext)
+        readMemory.wait(`${bucket.id} ${user}`, nextBytes, deadlineMs, repeat, expire)
       })
     }
-    const expire = (): void => done(waitedTooLong('memory'), undefined)
-    this.#transact(bucket, requested, options, BucketLimits.uncountedReadBytesMax, (error, response) => {
-      if (error?.code !== 'RESPONSE_LIMIT') done(error, response)
-      else readMemory.wait(`${bucket.id} ${user}`, readBytesMax, deadlineMs, repeat, expire)
-    })
+    attempt(BucketLimits.uncountedReadBytesMax, timeoutMs)
   }
 
   #transact(

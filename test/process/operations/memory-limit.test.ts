@@ -65,7 +65,9 @@ async function assertServersFit(t: TestContext, servers: readonly ServerProcess[
   }
 }
 
-for (const limitMiB of [512, 1024]) {
+const singleLimitMiBMin = 281
+
+for (const limitMiB of [singleLimitMiBMin, 512, 1024]) {
   test(`A server stays below a limit of ${limitMiB} MiB (nightly)`, options, async (t) => {
     await using server = await ServerProcess.start(temporaryDirectory(t), containerOf(limitMiB))
     await assertServersFit(t, [server], limitMiB)

@@ -243,10 +243,11 @@ export function runOperations<Own extends SentResult>(
   weight: number,
   run: BulkRequest<readonly Own[]>['run'],
   done: (error: unknown, results?: readonly (Own | DataOperationResult)[]) => void,
+  expectedBytesMin = 0,
 ): void {
   const { httpContext } = request
   const bulk: BulkRequest<readonly (Own | DataOperationResult)[]> = {
-    expectedBytes: bytesExpected(httpContext, operations),
+    expectedBytes: Math.max(expectedBytesMin, bytesExpected(httpContext, operations)),
     operations: weight,
     timeoutMs: request.leftMs,
     run,

@@ -5,7 +5,7 @@
  */
 
 import { SunwiseError } from '../../../base/errors.ts'
-import { Limits } from '../../../config.ts'
+import { BucketLimits, Limits } from '../../../config.ts'
 import { checkIdempotencyKey } from '../../../model/idempotency-key.ts'
 import type { TransactionResponse, TransactOperation } from '../../../model/requests.ts'
 import { settled } from '../../../os/settled.ts'
@@ -21,6 +21,12 @@ import { listOf } from '../schemas/schemas.ts'
 import { transactionOperationOf, transactionOperationSchema } from './batch-operation.ts'
 import { readOperations, resultSchema, runOperations, type SentResult, writeResults } from './batch-route.ts'
 import { findBucket } from './key-routes.ts'
+
+/**
+ * The least memory that a transaction reserves for reads whose size it cannot learn in advance.
+ * Otherwise hundreds of large ones would start at once whenever the recent reads were small.
+ */
+const unknownReadBytes = 512 * 1024
 
 export const transactionRoute: Route = {
   operationId: 'transaction',
@@ -80,9 +86,14 @@ function handleTransaction(request: NodeHttpRequest, { params, query }: RouteInp
     writeResults(request, 'array', query.receipt, results),
   )
 
+  const isWrite = (): boolean => operations.some(({ op }) => op !== 'get' && op !== 'check')
+
   const run = (): void => {
     if (request.failWithoutQuorum()) return
+    // The store remembers the outcome of any other transaction, so it cannot try that one twice.
+    const isRepeatable = !isWrite() && idempotencyKey === undefined
     const options = {
+      readBytesMax: isRepeatable ? BucketLimits.transactionResponseBytesMax : undefined,
       identity,
       idempotencyKey,
       user: request.requester.name,
@@ -94,18 +105,18 @@ function handleTransaction(request: NodeHttpRequest, { params, query }: RouteInp
       )
       return results
     }
+    const bytesMin = !isRepeatable && operations.some(({ op }) => op === 'get') ? unknownReadBytes : 0
     // Unlike a batch, a transaction is one request to one partition, so it counts as one operation.
-    runOperations<SentResult>(request, operations, 1, transact, respond)
+    runOperations<SentResult>(request, operations, 1, transact, respond, bytesMin)
   }
   readOperations(request, 'array', {
     add,
     fault: ({ code, message, extra }) =>
       request.failWith(code, message, 'none', { ...extra, operation: operations.length }),
     end() {
-      const isWrite = operations.some(({ op }) => op !== 'get' && op !== 'check')
       // Only now is it known which role is needed. The credentials may also have been revoked while
       // the body arrived.
-      authorize(request, isWrite ? 'write' : 'read', bucket.name, run)
+      authorize(request, isWrite() ? 'write' : 'read', bucket.name, run)
     },
   })
 }

@@ -115,6 +115,8 @@ export class ScriptRunner {
   readonly #queues = new Map<string, Waiting[]>()
   readonly #groups = new FairQueue({ capacity: scriptSlotsMax })
   readonly #threads = new FairQueue({ capacity: RedisLimits.scriptThreadsMax })
+  /** A user's groups with large snapshots take one thread, because each thread keeps its peak memory. */
+  readonly #largeCopies = new FairQueue({ userCapacity: 1 })
   /**
    * Runs the jobs without declared keys one at a time for each user and slot, once their slot is
    * known. Such jobs are queued by connection instead of by slot. A user with many connections
@@ -244,11 +246,13 @@ export class ScriptRunner {
       if (thrown instanceof SunwiseError && thrown.code === 'RESPONSE_LIMIT') return undefined
       throw thrown
     })
-    const outcome = await this.#threads.run(user, async () => {
-      if (copy === undefined && this.#stillWanted(group).length < group.length) return undefined
-      copy ??= await read()
-      return this.#compute(group, bucket, copy, fixed)
-    })
+    const run = () =>
+      this.#threads.run(user, async () => {
+        if (copy === undefined && this.#stillWanted(group).length < group.length) return undefined
+        copy ??= await read()
+        return this.#compute(group, bucket, copy, fixed)
+      })
+    const outcome = await (copy === undefined ? this.#largeCopies.run(user, run) : run())
     return { outcome, copy }
   }
 

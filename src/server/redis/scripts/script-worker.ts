@@ -14,6 +14,7 @@ import { Keyspace, replyTooLarge } from '../../../model/redis/keyspace.ts'
 import { isError, type Reply, type RespVersion, replyBytes, writeReply } from '../../../model/redis/reply.ts'
 import { tooMuchWork } from '../../../model/redis/work.ts'
 import type { Content } from '../../../model/versions/mutation.ts'
+import { countDropped } from '../../../os/free-memory.ts'
 import { countCopied } from '../../../os/garbage.ts'
 import { Engine } from './engine.ts'
 import { MissingKeys, ScriptCommands } from './script-commands.ts'
@@ -70,6 +71,7 @@ export function runTask(task: WatchedTask): TaskResult | Missing {
 function keepIfSmall(owner: string, engine: Engine): void {
   engines.delete(owner)
   if (engine.heapBytes <= engineBytesMax) engines.set(owner, engine)
+  else countDropped(engine.heapBytes)
   if (engines.size > enginesMax) engines.delete(engines.keys().next().value!)
 }
 

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../../src/base/errors.ts'
-import { BucketLimits, ConnectionLimits, Limits, RedisLimits } from '../../../../src/config.ts'
+import { BucketLimits, Limits } from '../../../../src/config.ts'
 import type { DataRequests } from '../../../../src/model/requests.ts'
 import { scriptOf } from '../../../../src/server/redis/scripts/script.ts'
 import { ScriptRunner } from '../../../../src/server/redis/scripts/script-runner.ts'
@@ -152,7 +152,7 @@ test('ScriptRunner: groups that wait for a thread keep only small copies of thei
   const slots = ['a', 'b', 'c', 'd', 'e', 'f']
   for (const [bytes, readAgain] of [
     [10, 0],
-    [150_000, slots.length - Math.floor(RedisLimits.scriptThreadsMax * ConnectionLimits.userShare)],
+    [150_000, slots.length],
   ] as const) {
     const keysOf = (slot: string): string[] => Array.from({ length: 2 }, (_, index) => `{copy ${slot}}${index}`)
     for (const key of slots.flatMap(keysOf)) write(key, 'x'.repeat(bytes))
