@@ -31,12 +31,3 @@ export function spaceRisksOf(
   })
   return new Map(risks)
 }
-
-/**
- * Says how a new node helps if these members lack space. A joining member still gets a share of the
- * partitions after another node is added, so it has to go.
- */
-export function newNodeAdvice({ members }: Topology, full: readonly string[]): string {
-  const joining = members.flatMap(({ nodeId, state }) => (state === 'joining' && full.includes(nodeId) ? nodeId : []))
-  return joining.length === 0 ? 'add a node' : `add a larger node and run "sunwise cluster leave ${joining.join(' ')}"`
-}

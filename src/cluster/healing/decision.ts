@@ -21,8 +21,8 @@
  */
 
 import type { GatheredReports } from '../reports.ts'
-import { newNodeAdvice, spaceRisksOf } from '../space-risks.ts'
-import { type ChangePlan, planOf } from '../topology/change-plan.ts'
+import { spaceRisksOf } from '../space-risks.ts'
+import { planOf, type Risk } from '../topology/change-plan.ts'
 import { hasMajority, readSet } from '../topology/replica-sets.ts'
 import { siteNamesOf } from '../topology/sites.ts'
 import { isRefusal, nextOf, placedMembers, type Topology, type TopologyMember } from '../topology/topology.ts'
@@ -62,8 +62,8 @@ const healingOff: EvictionWait = {
   advice: 'To turn it on: sunwise cluster heal-after 10m',
 }
 
-const lacksDiskSpace = { reason: 'diskSpace', advice: 'Free some space' } as const
-const lacksMemory = { reason: 'memory', advice: 'Restart that node with more --memory' } as const
+const lacksDiskSpace = { reason: 'diskSpace', advice: 'Free some space, or add a node' } as const
+const lacksMemory = { reason: 'memory', advice: 'Restart that node with more --memory, or add a node' } as const
 
 export function decideEvictions(topology: Topology, evidence: Evidence): EvictionDecision {
   const isDown: IsDown = (nodeId) => evidence.silences.has(nodeId)
@@ -262,18 +262,19 @@ function spaceWaitOf(
   const question = `${topology.epoch} ${changes.map((change) => 'nodeId' in change && change.nodeId)}`
   const known = spaceWaits.get(reports)
   if (known?.question === question) return known.wait
-  const plan = planOf(topology, changes, (nodeId) => reports.has(nodeId))
-  const wait = isRefusal(plan) ? undefined : findSpaceBlocker(topology, plan, reports)
+  const risksOf = (assumed: readonly MemberChange[]): ReadonlyMap<string, Risk> => {
+    const plan = planOf(topology, assumed, (nodeId) => reports.has(nodeId))
+    return isRefusal(plan) ? new Map() : spaceRisksOf(topology, plan, reports)
+  }
+  const risks = risksOf(changes)
+  // A new node that is too small must not hold up the eviction, if the others have enough space
+  // without it. They then take its part (../topology/redirects.ts).
+  const tooSmall = topology.members.filter(({ nodeId, state }) => state === 'joining' && risks.has(nodeId))
+  const leaves = tooSmall.map(({ nodeId }): MemberChange => ({ type: 'leave', nodeId }))
+  const [risk] = (leaves.length === 0 ? risks : risksOf([...changes, ...leaves])).values()
+  const wait = risk && { ...(risk.risk === 'MEMORY' ? lacksMemory : lacksDiskSpace), why: risk.why }
   spaceWaits.set(reports, { question, wait })
   return wait
-}
-
-function findSpaceBlocker(topology: Topology, plan: ChangePlan, reports: GatheredReports): EvictionWait | undefined {
-  const risks = spaceRisksOf(topology, plan, reports)
-  const [first] = risks.values()
-  if (first === undefined) return undefined
-  const { reason, advice } = first.risk === 'MEMORY' ? lacksMemory : lacksDiskSpace
-  return { reason, why: first.why, advice: `${advice}, or ${newNodeAdvice(topology, [...risks.keys()])}` }
 }
 
 /** Returns the number of partitions that have a replica on a node that is down. */

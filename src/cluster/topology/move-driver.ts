@@ -26,7 +26,8 @@
  * one partition without a majority would keep all later nodes from voting.
  *
  * A partition whose new replica lacks space stays too. If the space runs out during a wave, the
- * wave is rolled back at once, which returns the space and lets later changes be planned.
+ * wave is rolled back at once, which returns the space and lets later changes be planned. When
+ * nothing else can move, partitions that lack a replica go to other nodes (redirects.ts).
  *
  * The object has no thread, clock or socket of its own: `receive` and `tick` drive it.
  */
@@ -48,8 +49,9 @@ import {
   workOf,
 } from './moves.ts'
 import type { ChangeDone, TopologyChange } from './proposals.ts'
+import { beginRedirectedMoves } from './redirects.ts'
 import { type SiteOf, siteLookupOf } from './sites.ts'
-import { isRefusal, type PartitionState, type Stage, type Topology } from './topology.ts'
+import { isRefusal, type PartitionState, type Stage, type Topology, type TopologyRefusal } from './topology.ts'
 import { finish, finishUnblocked } from './transitions.ts'
 
 /**
@@ -85,6 +87,14 @@ const reportIntervals = 10
 /** Whether a node drives the moves and the healing: it is the first voter that it can reach. */
 export function isDriver({ voters }: Topology, nodeId: string, isAlive: (nodeId: string) => boolean): boolean {
   return voters.find((voter) => voter === nodeId || isAlive(voter)) === nodeId
+}
+
+/** Returns the partitions of `before` with the lists to which they move in `begun`. */
+function waveOf(before: Topology, begun: Topology | TopologyRefusal): readonly PartitionState[] {
+  if (isRefusal(begun)) return []
+  return begun.partitions.flatMap((each, index) =>
+    each.stage === 'stable' ? [] : { ...before.partitions[index]!, new: each.new },
+  )
 }
 
 function isSame(a: MoveProgress | undefined, b: MoveProgress): boolean {
@@ -217,11 +227,17 @@ export class MoveDriver {
     const causes = topology.members.map(({ nodeId }) => [isResponsive(nodeId), this.#lacksSpace(nodeId)]).join()
     if (this.#stuck?.topology === topology && this.#stuck.causes === causes)
       return this.#finishUnblocked(topology, nowMs)
-    const able = [...new Set(planned)].filter(canMove)
+    const canReceive = (nodeId: string): boolean => isResponsive(nodeId) && !this.#lacksSpace(nodeId)
+    const isRedirected = !planned.some(canMove) && planned.some(this.#needsSpace)
+    const begin: TopologyChange = (each) =>
+      isRedirected
+        ? beginRedirectedMoves(each, size, canMove, { isLacking: this.#lacksSpace, canReceive })
+        : beginMoves(each, size, canMove)
+    const able = isRedirected ? waveOf(topology, begin(topology)) : [...new Set(planned)].filter(canMove)
     this.#stuck = able.length === 0 ? { topology, causes } : undefined
     if (able.length > 0) this.#stuckSinceMs = undefined
-    if (able.length === 0 || !able.every((partition) => this.#isPassed(partition, isResponsive, siteOf))) return
-    this.#change((each) => beginMoves(each, size, canMove))
+    if (able.length > 0 && able.every((partition) => this.#isPassed(partition, isResponsive, siteOf)))
+      this.#change(begin)
   }
 
   /** Completes joins and removals once nothing is left to move for them. */

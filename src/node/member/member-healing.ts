@@ -2,7 +2,6 @@
 import type { Outlook } from '../../cluster/healing/healing-report.ts'
 import type { Reachability } from '../../cluster/membership/reachability.ts'
 import type { GatheredReports } from '../../cluster/reports.ts'
-import { newNodeAdvice } from '../../cluster/space-risks.ts'
 import type { HealingChange, NodeHealing } from '../../cluster/status.ts'
 import { withNames } from '../../cluster/topology/member-names.ts'
 import { missingOf, receiversOf, unsettledOf } from '../../cluster/topology/moves.ts'
@@ -157,7 +156,7 @@ function whyNoSpace(topology: Topology, member: TopologyMember, reports: Gathere
   )
   return full.length === 0
     ? undefined
-    : `its data does not fit on ${listOf(full.sort())}. Make space there, or ${newNodeAdvice(topology, full)}`
+    : `its data does not fit on ${listOf(full.sort())}. Make space there, or add a node`
 }
 
 /** Returns why a node that was a member no longer is. */

@@ -133,7 +133,7 @@ const wordings = {
     severity: 'warning',
     message: ({ who, detail }) => `partitions cannot move to ${who}, because clients need the rest of the ${detail}`,
     advice: (_, detail) =>
-      `${detail === 'disk' ? 'Free some space there' : 'Restart with more --memory'}, or add a node. A node that is too small to finish its join must also leave`,
+      `${detail === 'disk' ? 'Free some space there' : 'Restart with more --memory'}, or add a node. A new node that is too small for its share needs a lower weight, or must leave`,
   },
   handshakeRefused: {
     severity: 'warning',

@@ -67,19 +67,37 @@ test('Small disks: a new node that is too small stays joining, and tries less an
   assert.ok(!joiner.sim.diskLimit.wasFull)
 })
 
-test('Small disks: an eviction waits for a new node that is too small, and its advice ends that (slow)', () => {
-  using cluster = new UnattendedCluster('small joiner')
-  const [first, , , dead] = cluster.foundWith([{}, {}, {}, {}]) as Four
-  cluster.load(20)
-  const small = cluster.launch()
+for (const size of [3, 4]) {
+  test(`Small disks: a new node that is too small does not keep a cluster of ${size} from healing (slow)`, () => {
+    using cluster = new UnattendedCluster('small joiner')
+    const dead = cluster.foundWith(new Array(size).fill({})).at(-1)!
+    cluster.load(20)
+    cluster.destroy(dead)
+    const small = cluster.launch(size === 3 ? { name: dead.wanted.name } : {})
+    small.sim.diskLimit.leave(0)
+    cluster.untilEvicted(dead)
+    if (size === 3) cluster.launch()
+    cluster.until('the dead node has left', () => cluster.standingOf(dead) === 'evicted')
+    assert.ok(cluster.topology!.partitions.every(({ old }) => old.length === 3 && !old.includes(small.nodeId)))
+    small.sim.diskLimit.lift()
+    cluster.settle(cluster.running)
+    assert.equal(cluster.topology!.partitions.filter(({ old }) => old.includes(small.nodeId)).length, 48)
+  })
+}
+
+test('Small disks: a new node takes the further replicas for which an old one has no space (slow)', () => {
+  using cluster = new UnattendedCluster('more replicas')
+  const [small, other] = cluster.foundWith([{}, {}, {}, {}]) as Four
   small.sim.diskLimit.leave(0)
+  other.sim.act((member) =>
+    member.change(
+      (before) => changeReplicationFactor(before, 4),
+      () => {},
+    ),
+  )
   cluster.pass(5000)
-  cluster.destroy(dead)
-  cluster.expectWait('diskSpace')
-  const [outlook] = cluster.running.flatMap(({ sim }) => sim.node.healer.outlooks ?? [])
-  const advice = `Free some space, or add a larger node and run "sunwise cluster leave ${small.nodeId}"`
-  assert.equal(outlook!.wait!.advice, advice)
+  const lacking = (): number => cluster.topology!.partitions.filter(({ old }) => old.length < 4).length
+  assert.equal(lacking(), 16)
   cluster.launch()
-  assert.ifError(cluster.wait(first.change({ type: 'leave', nodeIds: [small.nodeId] })).error)
-  cluster.settle(cluster.running.filter((node) => node !== small))
+  cluster.until('each partition has four replicas', () => lacking() === 0)
 })
