@@ -3,11 +3,11 @@
  *
  *   node test/sim/sweep.ts [--seeds 10000] [--ops 2000] [--first 0] [--threads 2] [--minutes N]
  *                          [--only strong|available|sites|merging|nx|upgrade|watch|crowd|cold|life|heal]
- *                          [--evicting]
+ *                          [--with absence,unmounted]
  *
  * Without `--only`, it runs all kinds of seeds except `large`. docs/contributing/simulator.md lists
- * them. The kinds `life` and `heal` ignore `--ops`. `--evicting` runs only those of the seeds that
- * keep a node away until it is evicted, which are about a third.
+ * them. The kinds `life` and `heal` ignore `--ops`. `--with` runs only those of the seeds that have
+ * one of these faults or stories.
  *
  * With `--minutes`, no seed starts after that time, and the summary says how many were run. Prints
  * each seed with a violation and the command to run it alone. The last line is JSON, which is also
@@ -24,7 +24,7 @@ import { isMainThread, parentPort, Worker, workerData } from 'node:worker_thread
 import { sourceUnderTest } from '../runner/source-under-test.ts'
 import { type Counts, sumOfCounts } from '../support/counts.ts'
 import { ClusterSim, type ClusterSimResult } from './cluster/cluster-sim.ts'
-import { healingPrefix, runUnattended } from './cluster/healing/unattended-run.ts'
+import { healingPrefix, runUnattended, storyOf } from './cluster/healing/unattended-run.ts'
 import { lifecyclePrefix, runLifecycle } from './cluster/lifecycle/lifecycle-run.ts'
 import {
   coldPrefix,
@@ -66,7 +66,11 @@ type Portion = { readonly first: number; readonly count: number }
 type Thrown = { readonly seed: string; readonly thrown: string }
 
 /** What each seed runs. `only` limits the sweep to one kind of seed. */
-type Plan = { readonly operations: number; readonly only: string | undefined; readonly isEvicting: boolean }
+type Plan = {
+  readonly operations: number
+  readonly only: string | undefined
+  readonly wanted: readonly string[] | undefined
+}
 
 /** The kinds take turns, so that even a short sweep has all of them. */
 function seedOf(number: number, { only }: Plan): string {
@@ -74,9 +78,10 @@ function seedOf(number: number, { only }: Plan): string {
   return (prefixes[kind!] ?? '') + number
 }
 
-function keepsNodeAway(seed: string, { operations }: Plan): boolean {
-  if (seed.startsWith(lifecyclePrefix) || seed.startsWith(healingPrefix)) return false
-  return profileOf(seed, operations).healAfterMs !== undefined
+/** Returns the faults of a seed, or its story. */
+function namesOf(seed: string, { operations }: Plan): readonly string[] {
+  if (seed.startsWith(lifecyclePrefix)) return []
+  return seed.startsWith(healingPrefix) ? [storyOf(seed)] : profileOf(seed, operations).faults
 }
 
 function runSeed(seed: string, { operations }: Plan): ClusterSimResult {
@@ -99,7 +104,7 @@ function work(plan: Plan): void {
     const { first, count } = portion
     for (let number = first; number < first + count; number++) {
       const seed = seedOf(number, plan)
-      if (plan.isEvicting && !keepsNodeAway(seed, plan)) continue
+      if (plan.wanted && !namesOf(seed, plan).some((name) => plan.wanted!.includes(name))) continue
       try {
         parentPort!.postMessage(runSeed(seed, plan))
       } catch (error) {
@@ -204,6 +209,7 @@ async function sweep(seeds: number, plan: Plan, first: number, threads: number, 
     shareFoundInTables: Number(((sums.coldReads.foundInTable ?? 0) / (sums.coldReads.found || 1)).toFixed(2)),
     firstSeed: first,
     only,
+    with: plan.wanted,
     operationsPerSeed: operations,
     failures: failed.length,
     seconds: Math.round(seconds),
@@ -231,11 +237,9 @@ function numberOf(text: string | undefined, fallback: number, least: number): nu
 }
 
 if (isMainThread) {
-  const names = ['seeds', 'ops', 'first', 'threads', 'minutes', 'only'] as const
+  const names = ['seeds', 'ops', 'first', 'threads', 'minutes', 'only', 'with'] as const
   const options = Object.fromEntries(names.map((name) => [name, { type: 'string' } as const]))
-  const values: Partial<Record<string, string | boolean>> = parseArgs({
-    options: { ...options, evicting: { type: 'boolean' } },
-  }).values
+  const values: Partial<Record<string, string | boolean>> = parseArgs({ options }).values
   const text = (name: (typeof names)[number]): string | undefined => values[name]?.toString()
   const only = text('only')
   if (only !== undefined && !Object.hasOwn(prefixes, only)) {
@@ -244,7 +248,7 @@ if (isMainThread) {
   }
   process.exitCode = await sweep(
     numberOf(text('seeds'), 10_000, 1),
-    { operations: numberOf(text('ops'), 2000, 1), only, isEvicting: values['evicting'] === true },
+    { operations: numberOf(text('ops'), 2000, 1), only, wanted: text('with')?.split(',') },
     numberOf(text('first'), 0, 0),
     numberOf(text('threads'), availableParallelism(), 1),
     text('minutes') === undefined ? Number.POSITIVE_INFINITY : numberOf(text('minutes'), 1, 1),

@@ -380,11 +380,15 @@ const losing: readonly HealingStory[] = [
 /** The stories from here on must end without any eviction. */
 const firstQuiet = healingStories.indexOf('noSpareNode')
 
+export function storyOf(seed: string): HealingStory {
+  return healingStories[Number(/\d+$/.exec(seed)?.[0] ?? 0) % healingStories.length]!
+}
+
 /** Runs a seed such as `heal-42`. */
 export function runUnattended(seed: string): ClusterSimResult {
   const beganMs = performance.now()
-  const index = Number(/\d+$/.exec(seed)?.[0] ?? 0) % healingStories.length
-  const story = healingStories[index]!
+  const story = storyOf(seed)
+  const index = healingStories.indexOf(story)
   const length = seed.startsWith(shortHealingPrefix) ? 'short' : 'long'
   using run = new UnattendedCluster(seed, { length, losesMachines: losing.includes(story) })
   const violations: string[] = []
