@@ -7,8 +7,9 @@ import type { LargeEvidence, LargeSize } from '../../native-free-bench/soak/larg
 import { nodeSamplesOf } from '../../native-free-bench/soak/recording.ts'
 import { readPublishedRun, runNames } from '../../native-free-bench/soak/report.ts'
 import { ConfigDefaults, StorageLimits } from '../../src/config.ts'
+import { leastLimitBytes } from '../../src/node/memory-limit.ts'
 import { sizesOf } from '../../src/node/node-config.ts'
-import { leastMemoryBytes, residentBytesMax } from '../../src/threads/memory-plan.ts'
+import { residentBytesMax } from '../../src/threads/memory-plan.ts'
 import { originOf, tableLines } from './scale.ts'
 
 const GiB = 2 ** 30
@@ -93,7 +94,7 @@ export function containerTable(): string {
   const MiB = 2 ** 20
   const limitsMiB = [512, 1024, 2048, 8192]
   const row = (name: string, memoryBytes: 'max' | undefined, use: { isMember: boolean; isEmbedded?: boolean }) => {
-    const leastMiB = Math.ceil(residentBytesMax(leastMemoryBytes({ ...ConfigDefaults, shards: 1 }), use) / MiB)
+    const leastMiB = Math.ceil(leastLimitBytes({ ...ConfigDefaults, shards: 1 }, use) / MiB)
     const cellOf = (limitMiB: number): string => {
       if (limitMiB < leastMiB) return 'refused'
       const sizes = sizesOf({ ...ConfigDefaults, memoryBytes }, { ...use, cores: 2, limitBytes: limitMiB * MiB })

@@ -18,7 +18,9 @@ import {
 
 const MiB = 2 ** 20
 /** Share of the limit that a chosen plan takes. The rest is for bursts, files and an application. */
-const plannedShare = { server: 0.85, embedded: 0.75 }
+const plannedShareOf = ({ isEmbedded }: MemoryUse): number => (isEmbedded === true ? 0.75 : 0.85)
+/** The least that a chosen plan leaves free: what a burst of large reads adds to a full node. */
+const burstBytes = 128 * MiB
 /** Under a tight limit, a further thread is only worth its memory if each shard keeps this much. */
 const shardBytesMin = 128 * MiB
 
@@ -79,29 +81,37 @@ function plannedBytes(sizes: Sizes, { isMember = false, nodes = 1 }: MemoryUse):
 
 /** Returns the most memory, in whole MiB, whose plan stays within its share of the limit. May be 0. */
 function fittingMemoryBytes(layout: Layout, use: MemoryUse): number {
-  const bytesMax = limitOf(use) * plannedShare[use.isEmbedded === true ? 'embedded' : 'server']
+  const bytesMax = Math.max(0, Math.min(limitOf(use) * plannedShareOf(use), limitOf(use) - burstBytes))
   let memoryBytes = 0
   for (let step = 2 ** Math.floor(Math.log2(bytesMax)); step >= MiB; step /= 2)
     if (plannedBytes({ ...layout, memoryBytes: memoryBytes + step }, use) <= bytesMax) memoryBytes += step
   return memoryBytes
 }
 
-/** Returns the settings with the smallest plan. Unlike others, that plan may take the whole limit. */
+/** Returns the settings with the smallest plan. */
 function leastSizes(layout: Layout, { isMember }: MemoryUse): Sizes {
   return { ...layout, memoryBytes: Math.max(leastMemoryBytes(layout), isMember === true ? memberMemoryBytesMin : 0) }
 }
 
+/**
+ * Returns the least limit under which a node chooses its memory. The plan of a member that is a
+ * server may take all of it, because that plan already has a reserve for small budgets.
+ */
+export function leastLimitBytes(layout: Layout, use: MemoryUse): number {
+  const share = use.isMember === true && use.isEmbedded !== true ? 1 : plannedShareOf(use)
+  return plannedBytes(leastSizes(layout, use), use) / share
+}
+
 /** Returns 0 if no plan fits the limit. */
 function advisedMemoryBytes(layout: Layout, use: MemoryUse): number {
-  const least = leastSizes(layout, use)
-  if (plannedBytes(least, use) > limitOf(use)) return 0
-  return Math.max(least.memoryBytes, fittingMemoryBytes(layout, use))
+  if (leastLimitBytes(layout, use) > limitOf(use)) return 0
+  return Math.max(leastSizes(layout, use).memoryBytes, fittingMemoryBytes(layout, use))
 }
 
 function adviceFor(layout: Layout, use: MemoryUse): string {
   const advisedBytes = advisedMemoryBytes(layout, use)
   if (advisedBytes > 0) return `use at most --memory ${sizeText(advisedBytes)}, or raise the limit`
-  const raise = `give ${subjectOf(use)} a limit of at least ${sizeText(plannedBytes(leastSizes(layout, use), use))}`
+  const raise = `give ${subjectOf(use)} a limit of at least ${sizeText(leastLimitBytes(layout, use))}`
   const oneShardBytes = advisedMemoryBytes({ ...layout, shards: 1 }, use)
   if (oneShardBytes > 0) return `${raise}, or set --shards to 1 and use at most --memory ${sizeText(oneShardBytes)}`
   return (use.nodes ?? 1) > 1 ? `${raise}, or run fewer --nodes` : raise

@@ -9,7 +9,9 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { peakResidentBytes } from '../../../native-free-bench/harness/machine.ts'
 import { connect } from '../../../src/client/connect.ts'
+import { ConfigDefaults } from '../../../src/config.ts'
 import type { Store } from '../../../src/index.ts'
+import { leastLimitBytes, type MemoryUse } from '../../../src/node/memory-limit.ts'
 import { buildOnce, builtProgram } from '../../support/built-program.ts'
 import { lacksFile } from '../../support/facilities.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
@@ -65,14 +67,16 @@ async function assertServersFit(t: TestContext, servers: readonly ServerProcess[
   }
 }
 
-const singleLimitMiBMin = 281
+const leastMiB = (use: MemoryUse): number => Math.ceil(leastLimitBytes({ ...ConfigDefaults, shards: 1 }, use) / MiB)
 
-for (const limitMiB of [singleLimitMiBMin, 512, 1024]) {
+for (const limitMiB of [leastMiB({}), 512, 1024]) {
   test(`A server stays below a limit of ${limitMiB} MiB (nightly)`, options, async (t) => {
     await using server = await ServerProcess.start(temporaryDirectory(t), containerOf(limitMiB))
     await assertServersFit(t, [server], limitMiB)
   })
+}
 
+for (const limitMiB of [leastMiB({ isEmbedded: true }), 512, 1024]) {
   test(`An embedded store stays below a limit of ${limitMiB} MiB (nightly)`, options, async (t) => {
     const code = `
       import assert from 'node:assert/strict'
@@ -90,7 +94,7 @@ for (const limitMiB of [singleLimitMiBMin, 512, 1024]) {
   })
 }
 
-const memberLimitMiBMin = 541
+const memberLimitMiBMin = leastMiB({ isMember: true })
 
 for (const limitMiB of [memberLimitMiBMin, 1024]) {
   test(`Three members each stay below a limit of ${limitMiB} MiB (nightly)`, options, async (t) => {
