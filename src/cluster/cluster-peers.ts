@@ -12,17 +12,21 @@ import type { ClusterVersion } from '../cluster/cluster-version.ts'
 import { MemberEvents } from '../cluster/member-events.ts'
 import { Membership, type MembershipParameters } from '../cluster/membership/membership.ts'
 import { Reachability } from '../cluster/membership/reachability.ts'
-import { StalledDisks } from '../cluster/membership/stalled-disks.ts'
+import { SlowNodes } from '../cluster/membership/slow-nodes.ts'
+import type { HostSpeed } from '../cluster/membership/slowness-detector.ts'
+import { speedCodec } from '../cluster/membership/speed-messages.ts'
 import { ClockSync } from '../cluster/time/clock-sync.ts'
 import type { TimeAgreement } from '../cluster/time/time-agreement.ts'
 import type { Topology } from '../cluster/topology/topology.ts'
 import type { Catalog, Logger, Network } from '../env.ts'
 import type { ResyncList } from './repair/resync-list.ts'
 import { RollbackCheck, type RollbackCheckOptions } from './repair/rollback-check.ts'
+import type { Congestion } from './replica/congestion.ts'
 import { PeerCalls } from './replica/peer-calls.ts'
 import { afterChannel, Channel, type ChannelHandlers, framed, PeerNetwork } from './replica/peer-network.ts'
 import { PeerPackets, type PeerPacketsOptions } from './replica/peer-packets.ts'
-import type { ReplicaMap } from './replica/replica-map.ts'
+import type { NodeSpeed, ReplicaMap } from './replica/replica-map.ts'
+import { Stragglers } from './replica/stragglers.ts'
 import { UnreadableMessages } from './replica/unreadable-messages.ts'
 
 /** The options that the member passes on from its caller. */
@@ -40,11 +44,14 @@ export type PeerSettings = {
   readonly membership?: Partial<MembershipParameters>
   /** Returns whether a shard or the disk of this node hangs, or the disk is very slow. */
   readonly isStalled: () => boolean
+  /** Returns how fast this node's thread and disk were since the previous call. */
+  readonly measureSpeed: () => HostSpeed
 }
 
 export type ClusterPeersOptions = PeerSettings &
-  Omit<PeerPacketsOptions, 'send'> &
+  Omit<PeerPacketsOptions, 'send' | 'stragglers' | 'recordLatency'> &
   Omit<RollbackCheckOptions, 'calls' | 'isUrgent' | 'send'> & {
+    readonly congestion: Pick<Congestion, 'recordLatency'>
     /** Returns undefined while no topology is in use. */
     readonly replicaMap: () => ReplicaMap | undefined
     /** Stores which partitions need a resync after the rollback check has found a loss of data. */
@@ -58,7 +65,8 @@ export class ClusterPeers {
   readonly network: PeerNetwork
   readonly membership: Membership
   readonly reachability: Reachability
-  readonly stalledDisks: StalledDisks
+  readonly slowNodes: SlowNodes
+  readonly stragglers: Stragglers
   readonly calls: PeerCalls
   readonly packets: PeerPackets
   readonly clockSync: ClockSync
@@ -73,6 +81,8 @@ export class ClusterPeers {
   readonly events: MemberEvents
   /** How long this thread had been paused in total, as of the latest tick. */
   #pausedMs: number
+  /** When each member got its latest ping. */
+  readonly #pingedMs = new Map<string, number>()
 
   /** @throws CATALOG_CORRUPT, DISK_FAILED */
   constructor(options: ClusterPeersOptions) {
@@ -106,18 +116,31 @@ export class ClusterPeers {
       self,
       membership: this.membership,
       pauses,
-      ping: (to) => network.send(to, Channel.ping, noBytes),
-      isFar: (other) => replicaMap()?.siteOf(other) !== replicaMap()?.siteOf(self),
+      ping: (to) => {
+        this.#pingedMs.set(to, clock.monotonicMs())
+        network.send(to, Channel.ping, noBytes)
+      },
+      isFar: this.#isFar,
     })
-    this.stalledDisks = new StalledDisks({
-      self,
-      isOwnStalled: options.isStalled,
+    this.slowNodes = new SlowNodes({
+      ...options,
       peers: () => this.others.filter(isAlive),
-      notify: (to) => network.send(to, Channel.diskStall, noBytes),
+      nearPeers: () =>
+        replicaMap() === undefined ? [] : this.others.filter((other) => isAlive(other) && !this.#isFar(other)),
+      send: (to, message) => network.send(to, Channel.speed, speedCodec.encode(message)),
     })
+    this.stragglers = new Stragglers({ isFar: this.#isFar, overdue: () => this.reachability.overdue })
     this.events = new MemberEvents({ self, reachability: this.reachability, logger: options.logger })
     this.calls = new PeerCalls({ clock, random, send: (to, bytes) => this.sendData(to, bytes, true) })
-    this.packets = new PeerPackets({ ...options, send: this.sendData })
+    this.packets = new PeerPackets({
+      ...options,
+      stragglers: this.stragglers,
+      send: this.sendData,
+      recordLatency: (latencyMs, atMs, node, kind) => {
+        options.congestion.recordLatency(latencyMs, atMs, node, kind)
+        this.#recordRoundTrip(node, latencyMs)
+      },
+    })
     this.clockSync = new ClockSync({ self, time, isAlive, send: (to, bytes) => network.send(to, Channel.clock, bytes) })
     this.bootId = random.u32()
     this.rollback = new RollbackCheck({
@@ -154,11 +177,15 @@ export class ClusterPeers {
     },
     [Channel.pong]: (from) => {
       this.reachability.responded(from.nodeId)
+      const pingedMs = this.#pingedMs.get(from.nodeId)
+      if (pingedMs !== undefined) this.#recordRoundTrip(from.nodeId, this.#options.clock.monotonicMs() - pingedMs)
       return true
     },
-    [Channel.diskStall]: ({ nodeId }) => {
-      if (this.network.members.has(nodeId)) this.stalledDisks.receive(nodeId, this.#options.clock.monotonicMs())
-      return true
+    [Channel.speed]: ({ nodeId }, bytes) => {
+      const message = speedCodec.decode(afterChannel(bytes))
+      if (message !== undefined && this.network.members.has(nodeId))
+        this.slowNodes.receive(nodeId, message, this.#options.clock.monotonicMs())
+      return message !== undefined
     },
   }
 
@@ -169,6 +196,21 @@ export class ClusterPeers {
 
   /** Whether this node can reach a node now. */
   readonly isAlive = (nodeId: string): boolean => this.reachability.isAlive(nodeId)
+
+  readonly speedOf = (nodeId: string): NodeSpeed => {
+    const declared = this.slowNodes.stateOf(nodeId)
+    if (declared !== undefined) return declared === 'stalled' ? declared : 'slow'
+    return this.stragglers.has(nodeId) ? 'straggling' : 'normal'
+  }
+
+  readonly #isFar = (nodeId: string): boolean => {
+    const replicaMap = this.#options.replicaMap()
+    return replicaMap?.siteOf(nodeId) !== replicaMap?.siteOf(this.#options.self)
+  }
+
+  #recordRoundTrip(nodeId: string, durationMs: number): void {
+    if (!this.#isFar(nodeId)) this.slowNodes.detector.recordRoundTrip(durationMs)
+  }
 
   /** Sends a message on the data channel. Returns false if it cannot be sent now. */
   readonly sendData = (to: string, bytes: Uint8Array, expectsResponse = false): boolean => {
@@ -193,6 +235,8 @@ export class ClusterPeers {
     this.network.adopt(members)
     this.reachability.adopt([...this.network.members.keys()])
     this.events.adopt(members)
+    this.stragglers.retain((nodeId) => this.network.members.has(nodeId))
+    this.#pingedMs.clear()
     this.clockSync.adopt([...this.network.members.keys()])
     this.rollback.adopt(this.others)
   }
@@ -203,7 +247,8 @@ export class ClusterPeers {
     this.#pausedMs += pausedMs
     this.membership.tick(nowMs, pausedMs)
     this.reachability.tick()
-    this.stalledDisks.tick(nowMs)
+    this.slowNodes.tick(nowMs)
+    this.stragglers.tick(nowMs)
     this.events.tick(nowMs, pausedMs)
     this.clockSync.tick()
     this.#options.resyncList.tick()

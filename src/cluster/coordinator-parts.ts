@@ -13,6 +13,7 @@ import type { Service } from '../engine/frames/request-frame.ts'
 import type { Clock, Random } from '../env.ts'
 import type { ResolvedBucket } from '../model/requests.ts'
 import type { ActorRegistry } from '../model/versions/actor-registry.ts'
+import type { SlowNodes } from './membership/slow-nodes.ts'
 import type { Acceptor } from './replica/acceptor.ts'
 import type { HintSink } from './replica/replica.ts'
 import type { ReplicaMap } from './replica/replica-map.ts'
@@ -32,6 +33,7 @@ export type CoordinatorOptions = {
   readonly replicaPlans: ReplicaPlans
   readonly replicas: { of(node: string): Service }
   readonly hints: HintSink
+  readonly slowNodes: Pick<SlowNodes, 'stateOf' | 'hasAny'>
   /** Runs `load` requests (bulk/bulk-loads.ts). Without it, they are refused. */
   readonly bulkLoads?: Service
   /** The terms below which this node refuses the leaders of strong buckets (replica/acceptor.ts). */

@@ -81,7 +81,9 @@ export class ReplicaHealth {
   suspect = 0
   /** Unreachable for long enough that a request may skip them. */
   gone = 0
-  /** Their disks hang, so requests use them only if they must. */
+  /** See `NodeSpeed` in replica/replica-map.ts. Each of these three masks includes the next. */
+  straggling = 0
+  slow = 0
   stalled = 0
   /** They have told this request that they lost data, and are being refilled. */
   resyncing = 0
@@ -144,6 +146,14 @@ function groupsWithout(groups: readonly number[], level: number, silent: number,
   if (level !== preferQuorumLevel) return groups
   const left = groups.map((group) => degradedGroup(group, silent, resyncing))
   return left.some((group, at) => group !== groups[at]) ? left : groups
+}
+
+/**
+ * Returns the slow replicas of a group, if the others that are up are a majority of it. Otherwise
+ * each request waits for a slow one anyway, so it is no use to move leaders or origins.
+ */
+export function slowMinorityOf(group: number, { up, slow }: ReplicaHealth): number {
+  return slow !== 0 && 2 * countOf(group & up & ~slow) > countOf(group) ? group & slow : 0
 }
 
 /** Returns the replicas with stalled disks, if the healthy ones can meet a level without them. */

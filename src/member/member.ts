@@ -225,6 +225,7 @@ export class ClusterMember {
       bucketOf,
       hints,
       reachability,
+      slowNodes: this.peers.slowNodes,
       bulkLoads: this.#bulkLoads,
     })
     const { replicaWaits } = this.coordinator.parts
@@ -443,7 +444,9 @@ export class ClusterMember {
 
   /** Whether any work is left that advances on ticks. */
   get #hasWork(): boolean {
-    return this.pendingCount + this.topologyLog.changesPending > 0 || this.repair.hasWork
+    // The rare ticks of an idle node could miss that it is still starved.
+    const isStarved = this.peers.slowNodes.detector.cause === 'cpu'
+    return this.pendingCount + this.topologyLog.changesPending > 0 || this.repair.hasWork || isStarved
   }
 
   /** Changes the topology. Calls `done` once. */
@@ -623,14 +626,8 @@ export class ClusterMember {
       )
       this.#chosenRecords.setBuckets(this.#buckets.values())
     }
-    const { network, membership, reachability, stalledDisks } = this.peers
-    this.#replicaMap = new TopologyReplicaMap(
-      topology,
-      this.#options.nodeId,
-      reachability,
-      stalledDisks,
-      this.#replicaMap,
-    )
+    const { network, membership, reachability, speedOf } = this.peers
+    this.#replicaMap = new TopologyReplicaMap(topology, this.#options.nodeId, reachability, speedOf, this.#replicaMap)
     this.peers.adopt(topology)
     this.coordinator.kinds.strong.leader.retain((id) => this.#buckets.has(id))
     this.repair.replicaManager.adopt(topology)

@@ -309,7 +309,7 @@ export class Node {
 
   /** Whether the disk hangs or is very slow. */
   get isDiskStalled(): boolean {
-    return this.#diskMonitor.health.isStalled
+    return this.#diskMonitor.stall.isRaised
   }
 
   /** Reads the free space of the disk now, which otherwise happens twice a second. */

@@ -38,6 +38,10 @@ export class Ticker {
   #timer: NodeJS.Timeout | undefined
   #leaveShared: (() => void) | undefined
   #isStopped = false
+  /** When the next tick is due at the latest, on the clock of `performance.now`. */
+  #dueMs = 0
+  #ticks = 0
+  #lateMs = 0
 
   /** `tick` gets the monotonic time, and returns the longest time until its next call. The ticks begin with `wake`. */
   constructor(tick: (nowMs: number) => number) {
@@ -54,9 +58,21 @@ export class Ticker {
     this.#cancel()
   }
 
-  readonly #run = (): void => this.#schedule(this.#tick(threadPauses.tick()))
+  /** Returns how late the ticks since the previous call were, on average. */
+  takeLateMs(): number {
+    const meanMs = this.#lateMs / Math.max(1, this.#ticks)
+    this.#ticks = this.#lateMs = 0
+    return meanMs
+  }
+
+  readonly #run = (): void => {
+    this.#ticks++
+    this.#lateMs += Math.max(0, performance.now() - this.#dueMs)
+    this.#schedule(this.#tick(threadPauses.tick()))
+  }
 
   #schedule(intervalMs: number): void {
+    this.#dueMs = performance.now() + intervalMs
     if (this.#isStopped || (intervalMs === idleTickMs && this.#leaveShared !== undefined)) return
     this.#cancel()
     this.#intervalMs = intervalMs

@@ -111,7 +111,7 @@ export class CoordinatorFixture {
     writersOf: () => this.groups,
     fallbacksOf: () => this.fallbacks,
     isSuspect: (node) => this.suspects.has(node),
-    isStalled: () => false,
+    speedOf: () => 'normal',
     isSiteAlive: () => true,
     isGone: (node) => this.down.has(node),
     isAlive: (node) => !this.down.has(node) && !this.suspects.has(node) && !this.dead.has(node),
@@ -144,7 +144,8 @@ export class CoordinatorFixture {
         keep: (node) => this.hinted.push(`set for ${node}`),
       },
       promisedTerms: promisedTermsOf(),
-      reachability: { requested: () => {}, isSlow: () => false },
+      reachability: { requested: () => {}, isOverdue: () => false },
+      slowNodes: { hasAny: false, stateOf: () => undefined },
       bucketOf: () => this.bucket,
       pendingBytesMax,
     }

@@ -17,10 +17,10 @@ export const bugs: readonly Bug[] = [
     name: 'degrades as soon as a replica is late',
     plant() {
       wrap(Reachability, 'isGone', function (_original, nodeId) {
-        return this.isSlow(nodeId)
+        return this.isOverdue(nodeId)
       })
       wrap(Reachability, 'isAlive', function (original, nodeId) {
-        return original(nodeId) && !this.isSlow(nodeId)
+        return original(nodeId) && !this.isOverdue(nodeId)
       })
     },
     test: degradedTest('One replica that is down, or a slow moment of two, degrades nothing'),

@@ -14,6 +14,7 @@ import { incarnationCodec } from '../../src/cluster/cluster-peers.ts'
 import { admissionCodec } from '../../src/cluster/membership/admission.ts'
 import { memberStates } from '../../src/cluster/membership/member-state.ts'
 import { decodeMessage, encodeMessage } from '../../src/cluster/membership/messages.ts'
+import { speedCodec } from '../../src/cluster/membership/speed-messages.ts'
 import { peerProgressCodec } from '../../src/cluster/repair/peer-progress.ts'
 import { rollbackCodec } from '../../src/cluster/repair/rollback-messages.ts'
 import { runsCodec } from '../../src/cluster/repair/run-history.ts'
@@ -140,6 +141,17 @@ format(
     { type: 'response', progress: { epoch: 0, isDone: false, hasCopiedMuch: false, lacksSpace: false } },
   ],
   [{ type: 'request', epoch: 2 ** 32 }],
+)
+
+format(
+  'speed messages',
+  speedCodec,
+  [
+    { type: 'request', sentMs: 7.5 },
+    { type: 'response', sentMs: 7.5, sample: { lateMs: 1, cpuShare: 0.25, roundTripMs: 0.5, syncMs: undefined } },
+    { type: 'declaration', state: 'disk' },
+  ],
+  [{ type: 'request', sentMs: -1 }],
 )
 
 format('epoch sync messages', epochSyncCodec, [

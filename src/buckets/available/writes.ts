@@ -1,7 +1,7 @@
 /**
  * Coordinates a put or a delete in an available bucket (replicated-write.ts). This node's own
- * replica is asked for the dot first, then the nearest. model/versions/version-set.ts recognizes
- * duplicates.
+ * replica is asked for the dot first, unless its disk is slow, and then the nearest fast one.
+ * model/versions/version-set.ts recognizes duplicates.
  *
  * **A blind write** has no context, and must replace all that was acknowledged before it. Its
  * **first pass** replaces only blind versions with earlier stamps (write-rules.ts). That is not
@@ -34,7 +34,7 @@ import {
 } from '../../cluster/coordinator/replicated-write.ts'
 import type { CoordinatorParts } from '../../cluster/coordinator-parts.ts'
 import { countOf, hasPosition } from '../../cluster/masks.ts'
-import { eachLevel } from '../../cluster/quorum.ts'
+import { eachLevel, slowMinorityOf } from '../../cluster/quorum.ts'
 import type { ReplicaPlan } from '../../cluster/replica/replica-plan.ts'
 import { ResponseTimes } from '../../cluster/response-times.ts'
 import { BucketLimits } from '../../config.ts'
@@ -77,19 +77,29 @@ class NearestFirst implements AssignerPolicy {
   /** The replica that has assigned a dot. If the write needs another, it is asked first. */
   primary: string | undefined = undefined
 
+  readonly #parts: CoordinatorParts
+
+  constructor(parts: CoordinatorParts) {
+    this.#parts = parts
+  }
+
   candidatesOf(plan: ReplicaPlan): number {
     return plan.writers
   }
 
   choose(mask: number, { plan, health }: QuorumTracker): number {
     const primary = this.primary === undefined ? -1 : plan.nodes.indexOf(this.primary)
-    return primary >= 0 && hasPosition(mask, primary) ? primary : plan.firstOf(mask, health.stalled)
+    if (primary >= 0 && hasPosition(mask, primary)) return primary
+    // If this node's CPU or network is slow, the detour through another replica would be slow too.
+    const { slowNodes, self } = this.#parts
+    const avoidsSelf = (slowMinorityOf(plan.near, health) & plan.self) !== 0 && slowNodes.stateOf(self) === 'disk'
+    return plan.firstOf(mask, health.stalled, avoidsSelf ? health.straggling : health.straggling & ~plan.self)
   }
 }
 
 class Write implements WriteOwner {
   readonly write: ReplicatedWrite<Write>
-  readonly #assigners = new NearestFirst()
+  readonly #assigners: NearestFirst
   readonly #parts: CoordinatorParts
   readonly #writes: Writes
   /** Whether the key had a value before the write. Undefined until a replica has reported it. */
@@ -100,6 +110,7 @@ class Write implements WriteOwner {
   readonly #summary = new ResponseFrame()
 
   constructor(writes: Writes, parts: CoordinatorParts) {
+    this.#assigners = new NearestFirst(parts)
     this.write = new ReplicatedWrite<Write>(this, this.#assigners, writes, parts)
     this.#parts = parts
     this.#writes = writes

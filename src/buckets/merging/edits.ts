@@ -140,7 +140,7 @@ class EditBundle implements WriteOwner {
     const coordinator = mayDuplicate ? this.#assignNumber(editCount) : noIdentity
     const mutation = bareMutation('edit', joinEdits(this.write.bucket.valueBytesMax, coordinator, record, writes))
     const { nonExclusiveNx, nonAtomicMulti } = this.write.bucket
-    this.#origin.reset(nonExclusiveNx === true || (nonAtomicMulti === true && takesClaim(mutation.operand)))
+    this.#origin.reset(nonExclusiveNx === true || (nonAtomicMulti === true && usesClaim(mutation.operand)))
     writeMutation(frame.resizeBody(mutationBytes(mutation)).u8, frame.bodyStart, mutation)
     this.write.holdBuffer(frame)
     this.write.assignDot(nowMs, mayDuplicate)
@@ -199,8 +199,8 @@ class EditBundle implements WriteOwner {
   }
 }
 
-const takesClaim = (operand: Uint8Array): boolean =>
-  decodeEdits(operand)?.writes.some(({ edit }) => edit.claim?.step === 'take') === true
+const usesClaim = (operand: Uint8Array): boolean =>
+  decodeEdits(operand)?.writes.some(({ edit }) => edit.claim !== undefined) === true
 
 /** Whether a portable record has no space for further recent writes. */
 function isFull(record: Uint8Array): boolean {

@@ -1,19 +1,22 @@
 /**
  * Chooses the **origin** of a bundle of edits (edits.ts): the replica that applies it, and assigns
  * its dot. It chooses by position instead of preferring this node, so that all nodes of a site ask
- * the same replica.
+ * the same replica. For the same reason it passes over a node that has declared itself slow, but not
+ * over one that only this node finds slow.
  *
- * With `nonExclusiveNx`, or if a bundle takes a claim, the origin is **sticky**. Say A is the
+ * With `nonExclusiveNx`, or if a bundle uses a claim, the origin is **sticky**. Say A is the
  * origin, and is only slow or busy. If the bundle went to B too, each could choose another winner.
  * So the bundle waits for A, and moves on only if A fails, falls silent, or reports that it has
  * stalled. But a slow origin looks like one whose response was lost, so the bundle is sent to A
  * again.
  */
+
 import { SunwiseError } from '../../base/errors.ts'
 import type { QuorumTracker } from '../../cluster/coordinator/quorum-tracker.ts'
 import type { AssignerPolicy } from '../../cluster/coordinator/replicated-write.ts'
 import type { Votes } from '../../cluster/coordinator/votes.ts'
 import { bitOf, firstPosition } from '../../cluster/masks.ts'
+import { slowMinorityOf } from '../../cluster/quorum.ts'
 import type { ReplicaPlan } from '../../cluster/replica/replica-plan.ts'
 import type { ResponseFrame } from '../../engine/frames/response-frame.ts'
 
@@ -51,7 +54,10 @@ export class OriginPolicy implements AssignerPolicy {
   choose(mask: number, quorum: QuorumTracker, votes: Votes): number {
     if (this.#awaited(quorum, votes) !== 0) return -1
     const nearest = mask & quorum.plan.near || mask
-    return firstPosition(nearest & ~quorum.health.stalled || nearest)
+    const { plan, health } = quorum
+    const working = nearest & ~health.stalled || nearest
+    const slow = this.#isSticky ? 0 : slowMinorityOf(plan.near & plan.readers, health)
+    return firstPosition(working & ~slow || working)
   }
 
   chooseResend(askedMs: number, nowMs: number, quorum: QuorumTracker, votes: Votes): number {

@@ -10,7 +10,8 @@
  * A leader that takes long but still responds to pings is never deposed: under overload, new terms
  * would add work until nothing completes. It fails its requests by itself if its disk hangs or it
  * loses its majority. A leader that has announced a stalled disk is deposed at once, if the healthy
- * replicas are a majority.
+ * replicas are a majority. If the leader has declared itself slow, a request first tries its
+ * substitute, which decides by itself whether it takes over (terms.ts).
  *
  * Every write has a writer id and a sequence number: its client's, or else this node's. So it
  * applies once, however many leaders receive it (model/versions/strong/responses.ts).
@@ -45,10 +46,10 @@ import {
 } from '../../model/versions/strong/request-codec.ts'
 import { WriteNumber, WriteNumbers } from '../../model/write-numbers.ts'
 import { Backoff } from './backoff.ts'
-import { leaderOf } from './term.ts'
+import { leaderOf, substituteOf } from './term.ts'
 
 export type LeaderRequestsOptions = {
-  readonly reachability: Pick<Reachability, 'requested' | 'isSlow'>
+  readonly reachability: Pick<Reachability, 'requested' | 'isOverdue'>
 }
 
 type Parts = CoordinatorParts & LeaderRequestsOptions
@@ -106,6 +107,8 @@ class LeaderRequest extends Operation {
   #silent = 0
   /** A replica at which the request failed twice. It may be deposed without the usual backoff. */
   #failing = 0
+  /** Whether the request has been sent to any replica. */
+  #isSent = false
   /**
    * The number of the latest attempt. While it has no response, `#position` is its replica and
    * `#term` its term. Otherwise `#position` is -1.
@@ -137,7 +140,7 @@ class LeaderRequest extends Operation {
     this.#plan = this.#parts.replicaPlans.of(frame.partition, 'strong')
     this.#silent = this.#failing = this.#transients = this.#timeouts = this.#unknown = 0
     this.#failure = undefined
-    this.#isWriter = false
+    this.#isWriter = this.#isSent = false
     this.#unnumbered = isWrite ? this.#countUnnumbered() : 0
     if (this.#unnumbered > 0) {
       const queue = this.#numberQueue
@@ -209,12 +212,12 @@ class LeaderRequest extends Operation {
     return plan
   }
 
-  /** The replicas that cannot be reached, or are slow (cluster/membership/reachability.ts: isSlow). */
+  /** The replicas that cannot be reached, or are overdue (cluster/membership/reachability.ts). */
   get #seemSilent(): number {
     const { nodes } = this.#plan
     let mask = ~this.#health.up
     for (let position = 0; position < nodes.length; position++)
-      if (this.#parts.reachability.isSlow(nodes[position]!)) mask |= bitOf(position)
+      if (this.#parts.reachability.isOverdue(nodes[position]!)) mask |= bitOf(position)
     return mask
   }
 
@@ -261,6 +264,7 @@ class LeaderRequest extends Operation {
     // Wait for `resendMs` plus the age of the request, so that the intervals double.
     this.#retryAtMs = 2 * nowMs - this.#startedMs + resendMs
     this.#unknown++
+    this.#isSent = true
     const isLocal = bitOf(position) === plan.self
     // This node's own leader counts the request in the same budget.
     this.count(!isLocal)
@@ -273,7 +277,7 @@ class LeaderRequest extends Operation {
    */
   #choose(leader: number, nowMs: number): number {
     const { frame } = this
-    const { up, stalled } = this.#health
+    const { up, slow } = this.#health
     const { candidates, self } = this.#plan
     // The term is from a phase of a move that this node does not know yet, so it names no leader.
     if (leader < 0) return -1
@@ -283,13 +287,16 @@ class LeaderRequest extends Operation {
     // The leader may know of a later term. It may depose that term's leader only if this request
     // has already failed there.
     frame.silent = this.#silent
-    if (!hasPosition(silent, leader)) return leader
+    if (!hasPosition(silent, leader)) {
+      const substitute = this.#isSent ? -1 : substituteOf(leader, candidates, this.#health)
+      return substitute < 0 || hasPosition(silent, substitute) ? leader : substitute
+    }
     frame.silent = silent & candidates
     const others = candidates & ~silent
-    // This node usually asks itself last. But all nodes learn of a stalled disk, so in that case
+    // This node usually asks itself last. But all nodes learn of a slow leader, so in that case
     // they all take the first candidate, and agree on the successor.
-    const preferred = (hasPosition(stalled, leader) ? others : others & ~self) || others
-    const next = firstPosition(preferred)
+    const preferred = (hasPosition(slow, leader) ? others : others & ~self) || others
+    const next = firstPosition(preferred & ~slow || preferred)
     // An isolated node must not choose itself. It could not lead without a majority, but its new
     // term would later depose a leader that has one.
     const hearsMajority = 2 * countOf(candidates & ~this.#seemSilent) > countOf(candidates)

@@ -99,6 +99,8 @@ export class Leader implements Service {
   /** The proposals with large records, oldest first. `send` is undefined once they are in flight. */
   #window: { readonly proposal: LeaderProposal; readonly bytes: number; send: (() => void) | undefined }[] = []
 
+  #latestBucketId = 0
+
   constructor(
     parts: CoordinatorParts & LeaderOptions,
     prepares: ProposalParts['prepares'],
@@ -106,7 +108,10 @@ export class Leader implements Service {
   ) {
     this.#parts = parts
     this.#terms = new Terms(parts)
-    this.leadership = new Leadership(parts, this.#terms, (partition) => this.busy[partition]! > 0)
+    this.leadership = new Leadership(parts, this.#terms, {
+      isBusy: (partition) => this.busy[partition]! > 0,
+      beginTerm: (partition) => this.#beginTerm(partition),
+    })
     const proposalParts: ProposalParts = {
       ...parts,
       prepares,
@@ -144,6 +149,7 @@ export class Leader implements Service {
   admit(request: Request): void {
     const { frame } = request
     this.busy[frame.partition]!++
+    this.#latestBucketId = frame.bucketId
     request.queue = this.#queueOf(frame.bucketId, frame.partition)
     request.hash = this.#parts.localShards.hashOf(frame)
     // Decode a request only if it may have several keys or a reserved one, or if a slot is locked.
@@ -190,6 +196,17 @@ export class Leader implements Service {
     }
     this.#proposals.tick(nowMs)
     this.leadership.tick(nowMs)
+  }
+
+  /**
+   * Begins a term in the bucket that was used last. That makes the other replicas store their
+   * promises, which are most of the cost, and which hold for all buckets.
+   */
+  #beginTerm(partition: number): void {
+    const term = this.#terms.current(partition)
+    if (term === undefined || this.#parts.bucketOf(this.#latestBucketId)?.consistency !== 'strong') return
+    const queue = this.#queueOf(this.#latestBucketId, partition)
+    if (queue.openIn !== term && queue.proposals === 0) this.#start(queue, term, [], 'wholePartition')
   }
 
   /** Forgets the queues of deleted buckets. */

@@ -1,6 +1,9 @@
 /**
- * Returns leadership to the preferred replicas after a fault, so that each node leads its share of
- * the partitions again.
+ * Moves leadership ahead of the requests: away from a slow node, and back to the preferred replicas
+ * after a fault, so that each node leads its share of the partitions again.
+ *
+ * A new term costs several syncs. So when A declares itself slow, its substitute B takes over at
+ * once, and many partitions share those syncs. B needs no help from A, which would only delay it.
  *
  * Once the preferred replica of a partition has been healthy for a while, the leader lets its
  * requests finish, and sends that replica a `takeOver` request. Meanwhile new requests get
@@ -33,6 +36,13 @@ export type LeadershipOptions = {
 
 type Parts = CoordinatorParts & LeadershipOptions & { readonly localShards: Pick<LocalShards, 'readerOf'> }
 
+type LeaderHooks = {
+  /** Whether the leader has requests of a partition. */
+  readonly isBusy: (partition: number) => boolean
+  /** Does the work with which this node's new term begins, so that no request has to wait for it. */
+  readonly beginTerm: (partition: number) => void
+}
+
 /** A preferred replica of partitions that this node leads. */
 type Preferred = { healthySinceMs: number; readonly backoff: ExponentialBackoff; returnedMs: number }
 
@@ -47,23 +57,27 @@ const waitMsMax = 600_000
 /** Maximum number of partitions that change their leader at the same time. */
 const transfersMax = 32
 const scanMs = 500
+/** While any node is slow, each tick checks the leaders of this many partitions. */
+const checksPerTick = 128
 /** Maximum time that new requests wait for the running ones, and then for the other replica to take over. */
 const pauseMsMax = 150
 const takeOverMsMax = 2000
+const noReplicas = 0
 
 export class Leadership {
   readonly #parts: Parts
   readonly #terms: Terms
-  readonly #isBusy: (partition: number) => boolean
+  readonly #leader: LeaderHooks
   readonly #preferred = new Map<string, Preferred>()
   readonly #transfers = new Map<number, Transfer>()
   #scanAtMs = 0
+  /** The next partition to check for a slow leader. */
+  #nextChecked = 0
 
-  /** `isBusy` says whether the leader has requests of a partition. */
-  constructor(parts: Parts, terms: Terms, isBusy: (partition: number) => boolean) {
+  constructor(parts: Parts, terms: Terms, leader: LeaderHooks) {
     this.#parts = parts
     this.#terms = terms
-    this.#isBusy = isBusy
+    this.#leader = leader
     terms.onDisplaced = (node) => this.#startWaiting(node)
   }
 
@@ -113,15 +127,29 @@ export class Leadership {
   }
 
   tick(nowMs: number): void {
+    const { slowNodes } = this.#parts
     const replicaMap = this.#parts.replicaMap()
+    if (slowNodes.hasAny) this.#replaceSlowLeaders()
     for (const [node, preferred] of this.#preferred) {
-      if (!replicaMap.isAlive(node) || replicaMap.isStalled(node)) preferred.healthySinceMs = nowMs
+      if (!replicaMap.isAlive(node) || slowNodes.stateOf(node) !== undefined) preferred.healthySinceMs = nowMs
     }
     if (nowMs >= this.#scanAtMs) this.#scan(nowMs)
     for (const [partition, transfer] of this.#transfers) {
       const isOver = transfer.untilMs <= nowMs
-      if (!transfer.isAsked && (isOver || !this.#isBusy(partition))) this.#ask(partition, nowMs)
+      if (!transfer.isAsked && (isOver || !this.#leader.isBusy(partition))) this.#ask(partition, nowMs)
       else if (isOver) transfer.untilMs = Number.POSITIVE_INFINITY
+    }
+  }
+
+  #replaceSlowLeaders(): void {
+    const { promisedTerms, replicaMap } = this.#parts
+    for (let left = checksPerTick; left > 0; left--) {
+      const partition = this.#nextChecked
+      this.#nextChecked = (partition + 1) % Limits.partitions
+      const isInUse = promisedTerms.highestOf(partition) > 0 && replicaMap().holds(partition)
+      if (!isInUse || !this.#terms.isSubstitute(partition)) continue
+      if (this.#terms.take(partition, promisedTerms.of(partition), noReplicas) === undefined)
+        this.#leader.beginTerm(partition)
     }
   }
 
@@ -206,6 +234,7 @@ export class Leadership {
       const result = new ResponseFrame().createWith(0, noBytes)
       result.term = number
       handler.onResult(error ?? result, token)
+      this.#leader.beginTerm(partition)
     })
   }
 }

@@ -12,8 +12,7 @@
 import { assert } from '../../base/assert.ts'
 import { QuorumRead, type ReadOwner } from '../../cluster/coordinator/quorum-read.ts'
 import type { CoordinatorParts } from '../../cluster/coordinator-parts.ts'
-import { bitOf, firstPosition } from '../../cluster/masks.ts'
-import type { Reachability } from '../../cluster/membership/reachability.ts'
+import { firstPosition } from '../../cluster/masks.ts'
 import { FrameKind } from '../../engine/frames/frame.ts'
 import type { OperationPool } from '../../engine/frames/operation.ts'
 import { type Handler, RequestFlag, type RequestFrame } from '../../engine/frames/request-frame.ts'
@@ -23,16 +22,14 @@ import { epochOf } from './term.ts'
 /** How long a prepare waits for the remaining replicas to be unanimous. Then it uses the majority. */
 const slowMs = 200
 
-type Parts = CoordinatorParts & { readonly reachability: Pick<Reachability, 'isSlow'> }
-
 class Prepare implements ReadOwner {
   readonly read: QuorumRead<Prepare>
   /** Has only the group that is prepared. */
   readonly groups = [0]
-  readonly #parts: Parts
+  readonly #parts: CoordinatorParts
   #hasFullReplica = false
 
-  constructor(parts: Parts) {
+  constructor(parts: CoordinatorParts) {
     this.read = new QuorumRead<Prepare>(this, parts, { isRequest: false, scope: 'strong', mayRetry: () => false })
     this.#parts = parts
   }
@@ -40,16 +37,6 @@ class Prepare implements ReadOwner {
   beforeCalls(): void {
     assert(this.read.frame.hasTerm, 'A prepare must have a term')
     this.#hasFullReplica = false
-  }
-
-  /**
-   * Say B has just replaced the paused leader A, which counts as up for another second. B must prepare
-   * every key again, and each of these rounds would wait for its hedge if it asked A first.
-   */
-  slowReplicas(): number {
-    const { reachability } = this.#parts
-    const { nodes } = this.read.quorum.plan
-    return nodes.reduce((mask, nodeId, position) => (reachability.isSlow(nodeId) ? mask | bitOf(position) : mask), 0)
   }
 
   onResponse(response: ResponseFrame): void {
@@ -98,7 +85,7 @@ class Prepare implements ReadOwner {
 export class Prepares {
   readonly #prepares: OperationPool<QuorumRead<Prepare>>
 
-  constructor(parts: Parts) {
+  constructor(parts: CoordinatorParts) {
     this.#prepares = parts.poolOf(() => new Prepare(parts).read)
   }
 

@@ -12,6 +12,7 @@
  */
 import { assert } from '../../base/assert.ts'
 import { firstPosition, hasPosition } from '../../cluster/masks.ts'
+import { type ReplicaHealth, slowMinorityOf } from '../../cluster/quorum.ts'
 import type { ReplicaPlans } from '../../cluster/replica/replica-plan.ts'
 
 const stageUnit = 2 ** 30
@@ -51,6 +52,15 @@ export function leaderOf(replicaPlans: ReplicaPlans, partition: number, term: nu
   const { candidates } = replicaPlans.of(partition, 'strong')
   const isNamed = hasLeader(term) && hasPosition(candidates, positionOf(term))
   return isNamed ? positionOf(term) : firstPosition(candidates)
+}
+
+/**
+ * Returns the position of the replica that takes over from a slow leader, or -1 if the leader stays.
+ * It depends only on what all nodes learn, so they agree on it.
+ */
+export function substituteOf(leader: number, candidates: number, health: ReplicaHealth): number {
+  const isSlow = leader >= 0 && hasPosition(slowMinorityOf(candidates, health), leader)
+  return isSlow ? firstPosition(candidates & health.up & ~health.slow) : -1
 }
 
 /** Returns a term above those of all leaders in the round of `term`. The result has a position that no replica has. */

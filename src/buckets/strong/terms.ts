@@ -1,19 +1,22 @@
 /**
  * Keeps the terms in which this node leads partitions, and decides when it takes a new one.
  *
- * The node takes **a new term** only for a request: if the last term was its own, or if the sender
- * says that the last term's leader is silent. Any other request gets NOT_LEADER with the current
- * term. This rule only avoids needless changes of leader. Safety never depends on it.
+ * The node takes **a new term** only if the last term was its own, if the sender of a request says
+ * that the last term's leader is silent, or if it is the substitute of a slow leader. Any other
+ * request gets NOT_LEADER with the current term. This rule only avoids needless changes of leader.
+ * Safety never depends on it.
  */
+
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import type { CoordinatorParts } from '../../cluster/coordinator-parts.ts'
 import { bitOf, firstPosition, hasPosition } from '../../cluster/masks.ts'
 import type { LocalShards } from '../../cluster/replica/local-shards.ts'
+import { healthOf } from '../../cluster/replica/replica-map.ts'
 import { wrongEpoch } from '../../cluster/request-errors.ts'
 import { Limits } from '../../config.ts'
 import { notLeader } from './promised-terms.ts'
-import { epochOf, leaderOf, nextTerm } from './term.ts'
+import { epochOf, leaderOf, nextTerm, substituteOf } from './term.ts'
 
 export type Term = {
   readonly number: number
@@ -35,7 +38,7 @@ const unconfirmedBytesMax = 4 * 1024 * 1024
 const sizeOfEntry = (name: string): number => 64 + name.length
 
 type Parts = Pick<CoordinatorParts, 'replicaPlans' | 'replicaMap' | 'promisedTerms'> & {
-  readonly localShards: Pick<LocalShards, 'isResyncing'>
+  readonly localShards: Pick<LocalShards, 'isResyncing' | 'readerOf'>
 }
 
 export class Terms {
@@ -84,7 +87,7 @@ export class Terms {
     // time between moves). In another stage they name other replicas, so the wrong leader could be
     // deposed.
     const displaces = epochOf(known) === replicaMap().changedAt(partition) && hasPosition(silent, leader)
-    if (bitOf(leader) !== self && !displaces) return notLeader(partition, promised)
+    if (bitOf(leader) !== self && !displaces && !this.isSubstitute(partition)) return notLeader(partition, promised)
     const before = this.#terms[partition]
     const number = nextTerm(promised, firstPosition(self))
     assert(number > (before?.number ?? 0), 'A leader must never take a term twice')
@@ -102,6 +105,15 @@ export class Terms {
     // handed over voluntarily has not failed.
     if (bitOf(leader) !== self && reason !== 'transfer') this.onDisplaced(nodes[leader]!)
     return undefined
+  }
+
+  /** Whether the leader of a partition is slow, and this node should take over. */
+  isSubstitute(partition: number): boolean {
+    const { replicaPlans, replicaMap, promisedTerms, localShards } = this.#parts
+    const { self, candidates, nodes } = replicaPlans.of(partition, 'strong')
+    const leader = leaderOf(replicaPlans, partition, promisedTerms.of(partition))
+    const substitute = substituteOf(leader, candidates, healthOf(replicaMap(), nodes))
+    return substitute >= 0 && bitOf(substitute) === self && localShards.readerOf(partition).isFull !== true
   }
 
   /** Records that a key's record may lack a majority. */

@@ -119,7 +119,7 @@ class BulkLoad {
     for (const [partition, replicas] of this.#replicas) {
       for (const node of nodesOf(replicaMap.writersOf(partition, 'everySite'))) {
         if (!replicas.includes(node)) return cannotLoad('their partition is moving')
-        if (!replicaMap.isAlive(node) || replicaMap.isStalled(node)) return cannotLoad('a replica is down')
+        if (!replicaMap.isAlive(node) || replicaMap.speedOf(node) === 'stalled') return cannotLoad('a replica is down')
       }
     }
     return undefined

@@ -48,7 +48,7 @@ export class CallTimer {
     this.#hedgeAtMs = atMs
   }
 
-  isSlow(nowMs: number): boolean {
+  isHedgeDue(nowMs: number): boolean {
     return this.#hedgeAtMs <= nowMs
   }
 }

@@ -63,7 +63,7 @@ export class Fallbacks {
     const unused = replicaMap
       .fallbacksOf(this.#frame.partition, replica)
       .filter((node) => replicaMap.isAlive(node) && !this.#calls.some(({ fallback }) => fallback === node))
-    const fallback = unused.find((node) => !replicaMap.isStalled(node)) ?? unused[0]
+    const fallback = unused.find((node) => replicaMap.speedOf(node) === 'normal') ?? unused[0]
     if (fallback === undefined || this.#calls.length === askedMax) return
     const hint = hintRequestOf(this.#frame, replica)
     this.waiting++

@@ -68,7 +68,8 @@ function takeNext({ slow }: ListRound, read: ReplicaSetRead, self: string, short
   if (askable === 0) return undefined
   const fast = askable & ~health.stalled & (slow.size === 0 ? askable : ~maskOf(nodes, [...slow]))
   const own = nodes.indexOf(self)
-  const position = own >= 0 && hasPosition(fast, own) ? own : firstPosition(fast || askable)
+  const position =
+    own >= 0 && hasPosition(fast, own) ? own : firstPosition(fast & ~health.straggling || fast || askable)
   read.asked |= bitOf(position)
   read.waiting |= bitOf(position)
   return nodes[position]

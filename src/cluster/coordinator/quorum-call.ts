@@ -149,7 +149,9 @@ export abstract class QuorumCall extends Operation {
 
   /** Returns the position of the replica among `mask` to ask next, or -1 to ask none now. */
   protected nextOf(mask: number): number {
-    return this.quorum.plan.firstOf(mask, this.quorum.health.stalled)
+    const { plan, health } = this.quorum
+    // Even a slow node reads its own replica faster than it reaches another.
+    return plan.firstOf(mask, health.stalled, health.straggling & ~plan.self)
   }
 
   /**
@@ -192,9 +194,10 @@ export abstract class QuorumCall extends Operation {
     if (response instanceof ResponseFrame) {
       const { near, self } = this.quorum.plan
       this.votes.ack(position, response.flags)
-      // Sample only other nodes of this site. This node's own shard is much faster and other sites
-      // are much slower, so both would distort the delay after which a call hedges.
-      if (hasPosition(near & ~self, position)) this.#times?.sample(this.#askedMs[position]!, this.#parts.clock)
+      // Sample only the fast peers of this site. This node's own shard would shorten the delay after
+      // which a call hedges, and a straggler would raise the very delay that should hide it.
+      if (hasPosition(near & ~self & ~this.quorum.health.straggling, position))
+        this.#times?.sample(this.#askedMs[position]!, this.#parts.clock)
     } else this.#countFailure(response, position)
     this.#advance()
   }
@@ -233,7 +236,7 @@ export abstract class QuorumCall extends Operation {
       if (quorum.suffice(this.votes.acks)) this.onQuorum()
       else this.#stopAndStartOver(nowMs)
     } else if (timer.takeRetry(nowMs)) this.retry(nowMs)
-    else if (timer.isSlow(nowMs)) this.onSlow(nowMs)
+    else if (timer.isHedgeDue(nowMs)) this.onSlow(nowMs)
   }
 
   #stopAndStartOver(nowMs: number): void {

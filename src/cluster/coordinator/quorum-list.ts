@@ -406,7 +406,8 @@ export class QuorumList {
       if (pages.code === 'RESYNCING') recordResyncing(list, reads[0]!.partition, node)
       return this.#queryOthers(list, reads, pages)
     }
-    if (node !== this.#options.self) this.#latency.record(this.#options.clock.monotonicMs() - sentMs)
+    const { self, clock, replicaMap } = this.#options
+    if (node !== self && replicaMap().speedOf(node) === 'normal') this.#latency.record(clock.monotonicMs() - sentMs)
     // A node that responds is no longer slow. Otherwise a node that was late once would rank as low
     // as a node that never responds.
     list.slow.delete(node)

@@ -44,8 +44,6 @@ export type ReadOwner = {
   readonly groups?: readonly number[]
   /** Called before the first replica is asked, and again if the read starts over. */
   beforeCalls?(): void
-  /** Returns the replicas to ask last, as a mask. */
-  slowReplicas?(): number
   /** Called with each response of a replica, before the read compares and counts it. */
   onResponse?(response: ResponseFrame, position: number): void
 }
@@ -148,8 +146,8 @@ export class QuorumRead<Owner extends ReadOwner = ReadOwner> extends QuorumCall 
   }
 
   protected override nextOf(mask: number): number {
-    const slow = this.frame.has(RequestFlag.hedged) ? this.quorum.plan.self : (this.owner.slowReplicas?.() ?? 0)
-    return super.nextOf(mask & ~slow || mask)
+    const last = this.frame.has(RequestFlag.hedged) ? this.quorum.plan.self : 0
+    return super.nextOf(mask & ~last || mask)
   }
 
   protected override send(position: number): void {
@@ -262,7 +260,7 @@ export class QuorumRead<Owner extends ReadOwner = ReadOwner> extends QuorumCall 
     const waitMs = Math.max(this.#parts.readTimes.hedgeMs, nowMs - this.#calledMs)
     this.timer.hedgeAt(nowMs + Math.min(waitMs, (this.timer.deadlineMs - nowMs) / 4))
     const { groups, health } = this.quorum
-    if (this.votes.waiting === 0 && !this.askNext(groups[0]! & ~health.stalled)) this.owner.reconcile()
+    if (this.votes.waiting === 0 && !this.askNext(groups[0]! & ~health.slow)) this.owner.reconcile()
   }
 
   /** Waits for the records of these `outstanding` replicas. After `waitMs`, calls `reconcile`. */

@@ -302,7 +302,7 @@ export class Replication extends Operation {
     // would not arrive sooner than the first. So a replication never starts over.
     if (this.#quorum.poll(this.#counted)) this.#advance()
     else if (this.#timer.takeRetry(nowMs)) this.#retry()
-    else if (!this.#isLate && this.#timer.isSlow(nowMs)) {
+    else if (!this.#isLate && this.#timer.isHedgeDue(nowMs)) {
       this.#isLate = true
       this.#advance()
     }

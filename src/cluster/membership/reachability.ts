@@ -7,6 +7,7 @@
  *
  *   response   only a response or a pong shows that both directions work. A request does not
  *   ping       a member is pinged if it is slow to respond, or if it has not responded for a while
+ *   overdue    a member that has not responded in time to that ping either. It may lose leadership
  *   silent     a member is silent if it has not responded for `silenceMs`, or if its connection was
  *              lost. It stays silent until it responds, whatever gossip says
  *   gone       a silent member, `silenceMs` after a response was due or its connection was lost.
@@ -34,7 +35,7 @@ export type ReachabilityOptions = {
 export const silenceMs = 1500
 /** Time after its start in which this node waits for the first response of a member. */
 const firstResponseMs = 10_000
-/** Time after which a member that owes a response is slow, and between the pings that follow. */
+/** Time after which a member that owes a response is pinged, and between the pings that follow. */
 const slowMs = 250
 /** Time in which a healthy member responds to a ping. */
 const pongMs = 150
@@ -136,11 +137,19 @@ export class Reachability {
    * may be about to become silent. If all members were slow recently, the cause is the network or
    * this node, so each member gets that much more time.
    */
-  isSlow(nodeId: string): boolean {
+  isOverdue(nodeId: string): boolean {
     const lateMs = this.#awakeMs - (this.#peers.get(nodeId)?.expectedMs ?? this.#awakeMs) - slowMs - pongMs
     if (lateMs < 0 || (lateMs < linkMs && this.#options.isFar(nodeId))) return false
     const responding = [...this.#peers.values()].filter(({ isSilent }) => !isSilent)
     return responding.length === 0 || responding.some((peer) => lateMs >= this.#recentWaitMs(peer))
+  }
+
+  /** The members for which `isOverdue` holds, and that are not silent yet. */
+  get overdue(): readonly string[] {
+    const found: string[] = []
+    for (const [nodeId, { isSilent, expectedMs }] of this.#peers)
+      if (!isSilent && expectedMs < this.#awakeMs && this.isOverdue(nodeId)) found.push(nodeId)
+    return found
   }
 
   #recentWaitMs({ slowWaitMs, slowAtMs }: Peer): number {

@@ -15,7 +15,7 @@
  *  11 ping           no body; cluster/membership/reachability.ts
  *  12 pong           no body; the response to a ping
  *  13 broadcast      threads/envelope-format.ts
- *  14 diskStall      no body; cluster/membership/stalled-disks.ts
+ *  14 speed          cluster/membership/speed-messages.ts
  *  15 notifications  engine/notifications/notification-messages.ts
  *
  * In a data message, the sender's progress (cluster/repair/run-history.ts) precedes the body:
@@ -58,7 +58,7 @@ export const Channel = {
   ping: 11,
   pong: 12,
   broadcast: 13,
-  diskStall: 14,
+  speed: 14,
   notifications: 15,
 } as const
 /** Offset of the body in a data message. */

@@ -4,6 +4,7 @@
  * request ends with its response, at its deadline, or when the connection to its node is lost.
  * Every error is a `CallError`.
  */
+
 import type { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { Calls } from '../../engine/frames/calls.ts'
@@ -18,6 +19,7 @@ import type { Acceptor } from './acceptor.ts'
 import type { Congestion } from './congestion.ts'
 import { type CallError, cannotReach, notAnswered, refusedBy } from './peer-calls.ts'
 import type { ReplicaPlans } from './replica-plan.ts'
+import type { PeerEstimate, Stragglers } from './stragglers.ts'
 
 /** Calls a function later, at the latest when the thread has handled all that it has received so far. */
 export type Defer = (run: () => void) => void
@@ -29,7 +31,9 @@ export type PeerPacketsOptions = {
   readonly epoch: () => number
   readonly replicaPlans: Pick<ReplicaPlans, 'minEpochOf'>
   readonly promisedTerms: Pick<Acceptor, 'learn'>
-  readonly congestion: Pick<Congestion, 'recordLatency'>
+  /** Called with the round trip of one client request of each packet. */
+  readonly recordLatency: Congestion['recordLatency']
+  readonly stragglers: Pick<Stragglers, 'estimateFor'>
   readonly defer: Defer
   /** Queues a copy of a packet for a node. Returns false if it cannot be sent now. */
   readonly send: (node: string, bytes: Uint8Array, hasRequests: boolean) => boolean
@@ -57,11 +61,17 @@ type Peer = {
   frames: FrameWriter
   epoch: number
   hasRequests: boolean
-  /** The id of the first client request in the open packet, or -1. Its round trip is timed (congestion.ts). */
+  /** The id of the first client request in the open packet, or -1. Its round trip is timed. */
   timedId: number
   timedKind: number
+  timedEstimate: PeerEstimate | undefined
   /** The timed requests of earlier packets, and when they were sent. */
-  readonly timed: { readonly id: number; readonly kind: number; readonly sentMs: number }[]
+  readonly timed: {
+    readonly id: number
+    readonly kind: number
+    readonly sentMs: number
+    readonly estimate: PeerEstimate | undefined
+  }[]
 }
 
 export class PeerPackets {
@@ -97,6 +107,7 @@ export class PeerPackets {
         hasRequests: false,
         timedId: -1,
         timedKind: 0,
+        timedEstimate: undefined,
         timed: [],
       }
       this.#peers.push(peer)
@@ -120,6 +131,7 @@ export class PeerPackets {
     if (peer.timedId < 0 && !frame.has(RequestFlag.repair | RequestFlag.handoff | RequestFlag.relay)) {
       peer.timedId = copy.id
       peer.timedKind = frame.kind
+      peer.timedEstimate = this.#options.stragglers.estimateFor(node, frame)
     }
     peer.hasRequests = true
     if (peer.frames.length >= packetBytesMax) this.#send(peer)
@@ -185,7 +197,7 @@ export class PeerPackets {
   }
 
   #send(peer: Peer): void {
-    const { frames, hasRequests, timedId: id, timedKind: kind, timed } = peer
+    const { frames, hasRequests, timedId: id, timedKind: kind, timedEstimate: estimate, timed } = peer
     peer.hasRequests = false
     peer.timedId = -1
     if (!this.#options.send(peer.node, frames.written, hasRequests)) {
@@ -197,7 +209,12 @@ export class PeerPackets {
     }
     frames.clear()
     if (id < 0) return
-    if (timed.push({ id, kind, sentMs: this.#options.clock.monotonicMs() }) > timedMax) timed.shift()
+    // The oldest requests stay, because at a slow peer the newer ones would always displace them.
+    if (timed.length === timedMax && this.#calls.targetOf(timed[0]!.id) === undefined) timed.shift()
+    if (timed.length === timedMax) return
+    const sentMs = this.#options.clock.monotonicMs()
+    timed.push({ id, kind, sentMs, estimate })
+    estimate?.requested(sentMs)
   }
 
   /**
@@ -238,8 +255,9 @@ export class PeerPackets {
     for (let at = 0; at < peer.timed.length; at++) {
       if (peer.timed[at]!.id !== id) continue
       const nowMs = this.#options.clock.monotonicMs()
-      const { sentMs, kind } = peer.timed.splice(at, 1)[0]!
-      this.#options.congestion.recordLatency(nowMs - sentMs, nowMs, node, kind)
+      const { sentMs, kind, estimate } = peer.timed.splice(at, 1)[0]!
+      estimate?.responded(nowMs - sentMs, result.bytes)
+      this.#options.recordLatency(nowMs - sentMs, nowMs, node, kind)
     }
     const response = result.orError()
     if (response instanceof ResponseFrame) return this.#calls.end(id, response)

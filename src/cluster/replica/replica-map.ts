@@ -11,6 +11,15 @@ import { ReplicaHealth } from '../quorum.ts'
 /** `site` means that of this node. */
 export type ScopeKind = Scope['kind']
 
+/**
+ * How fast a node is that responds. Each state has the effects of the one before it:
+ *
+ *   straggling   This node has found it slower than others (stragglers.ts), and asks it last.
+ *   slow         It has declared that (../membership/slow-nodes.ts). Others lead and assign dots.
+ *   stalled      It has declared that its disk hangs. Writes skip it, unless they need it.
+ */
+export type NodeSpeed = 'normal' | 'straggling' | 'slow' | 'stalled'
+
 const sitePrefix = 'site:'
 
 /** Returns the target of a hint for all replicas of a site. Any other target is the id of a node. */
@@ -55,8 +64,7 @@ export type ReplicaMap = {
   isGone(node: string): boolean
   /** Returns whether a node cannot be reached now, but neither it nor its whole site is known to be down. */
   isSuspect(node: string): boolean
-  /** Returns whether the disk of a node hangs or is very slow. Requests use that node only if they must. */
-  isStalled(node: string): boolean
+  speedOf(node: string): NodeSpeed
   /** Returns the epoch in which a partition last changed its replicas, or the stage of its move. */
   changedAt(partition: number): number
   /** Returns the epoch and minEpoch that requests for a partition carry. */
@@ -71,7 +79,7 @@ export type ReplicaMap = {
 }
 
 /**
- * Updates `up`, `suspect`, `gone` and `stalled` in `health`. Leaves `resyncing` and `refused`
+ * Updates `health` with the current states of the nodes. Leaves `resyncing` and `refused`
  * unchanged, because a request learns them from its own responses.
  */
 export function healthOf(
@@ -79,10 +87,15 @@ export function healthOf(
   nodes: readonly string[],
   health = new ReplicaHealth(),
 ): ReplicaHealth {
-  health.up = health.suspect = health.gone = health.stalled = 0
+  health.up = health.suspect = health.gone = health.straggling = health.slow = health.stalled = 0
   for (let position = 0; position < nodes.length; position++) {
     const node = nodes[position]!
-    if (replicaMap.isStalled(node)) health.stalled |= bitOf(position)
+    const speed = replicaMap.speedOf(node)
+    if (speed !== 'normal') {
+      health.straggling |= bitOf(position)
+      if (speed !== 'straggling') health.slow |= bitOf(position)
+      if (speed === 'stalled') health.stalled |= bitOf(position)
+    }
     if (replicaMap.isAlive(node)) health.up |= bitOf(position)
     else {
       if (replicaMap.isSuspect(node)) health.suspect |= bitOf(position)

@@ -118,9 +118,13 @@ export class ReplicaPlan {
     return this.readers & this.writers
   }
 
-  /** Returns the first position of a mask to ask, or -1. Nodes of `stalled` come last. */
-  firstOf(mask: number, stalled: number): number {
-    const wanted = mask & ~stalled || mask
+  /**
+   * Returns the first position of a mask to ask, or -1. Nodes of `stalled` come last. Those of
+   * `straggling` come last in this site, but still before other sites.
+   */
+  firstOf(mask: number, stalled: number, straggling = 0): number {
+    let wanted = mask & ~stalled || mask
+    if ((wanted & straggling) !== 0) wanted = (wanted & this.near || wanted) & ~straggling || wanted
     for (let at = 0; at < this.order.length; at++) if (hasPosition(wanted, this.order[at]!)) return this.order[at]!
     return -1
   }
@@ -220,7 +224,7 @@ export class ReplicaPlans {
 
   /**
    * Returns the replica of another site that gets a write for all of them. Each `attempt` starts
-   * the search at another replica. A stalled or refusing replica is the last resort.
+   * the search at another replica. A slow or refusing replica is the last resort.
    */
   relayOf({ nodes }: SiteReplicas, attempt = 0): string | undefined {
     const replicaMap = this.#replicaMap()
@@ -228,7 +232,7 @@ export class ReplicaPlans {
     for (let at = 0; at < nodes.length; at++) {
       const node = nodes[(at + attempt) % nodes.length]!
       if (!replicaMap.isAlive(node)) continue
-      if (!replicaMap.isStalled(node) && !this.#refusingRelays.has(node)) return node
+      if (replicaMap.speedOf(node) === 'normal' && !this.#refusingRelays.has(node)) return node
       lastResort = node
     }
     return lastResort

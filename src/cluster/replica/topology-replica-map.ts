@@ -1,5 +1,4 @@
 /** Implements `ReplicaMap` with this node's latest topology and its view of the other members. */
-import type { StalledDisks } from '../../cluster/membership/stalled-disks.ts'
 import {
   ackGroups,
   checkEpochs,
@@ -24,9 +23,9 @@ type CachedReplicas = {
 export class TopologyReplicaMap implements ReplicaMap {
   readonly topology: Topology
   readonly siteOf: SiteOf
+  readonly speedOf: ReplicaMap['speedOf']
   readonly #self: string
   readonly #peers: PeersAlive
-  readonly #stalledDisks: Pick<StalledDisks, 'has'>
   readonly #zones: ReadonlyMap<string, string>
   /** For each partition, all members in ring order starting at that partition. */
   readonly #clockwise = new Map<number, readonly string[]>()
@@ -39,7 +38,7 @@ export class TopologyReplicaMap implements ReplicaMap {
     topology: Topology,
     self: string,
     peers: PeersAlive,
-    stalledDisks: Pick<StalledDisks, 'has'>,
+    speedOf: ReplicaMap['speedOf'],
     before?: TopologyReplicaMap,
   ) {
     const hasSameMembers = before?.topology.members === topology.members
@@ -49,7 +48,7 @@ export class TopologyReplicaMap implements ReplicaMap {
     this.siteOf = siteLookupOf(topology)
     this.#self = self
     this.#peers = peers
-    this.#stalledDisks = stalledDisks
+    this.speedOf = speedOf
     this.#zones = new Map(topology.members.map(({ nodeId, zone }) => [nodeId, zone]))
   }
 
@@ -140,10 +139,6 @@ export class TopologyReplicaMap implements ReplicaMap {
     // vain.
     const site = this.siteOf(node)
     return this.topology.members.some((member) => member.site === site && !this.isGone(member.nodeId))
-  }
-
-  isStalled(node: string): boolean {
-    return this.#stalledDisks.has(node)
   }
 
   changedAt(partition: number): number {

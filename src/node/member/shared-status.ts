@@ -46,7 +46,7 @@ export class SharedStatus {
     this.#values[1] = untilMs
   }
 
-  /** See `StalledDisks.shedsClients`. */
+  /** See `SlowNodes.shedsClients`. */
   get shedsClients(): boolean {
     return this.#values[2] === 1
   }
@@ -73,6 +73,6 @@ export class SharedStatus {
 
   /** Updates `shedsClients`. */
   update(member: ClusterMember): void {
-    this.#values[2] = Number(member.peers.stalledDisks.shedsClients)
+    this.#values[2] = Number(member.peers.slowNodes.shedsClients)
   }
 }

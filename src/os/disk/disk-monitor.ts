@@ -1,10 +1,10 @@
 /**
  * Watches the free space on a node's disk (engine/storage/space/disk-reserve.ts) and shares it with
  * every shard. Logs when the disk is full and when it has space again. Also notices a disk that
- * hangs or is very slow (engine/storage/disk-health.ts).
+ * hangs or is very slow, and calls it **stalled** after two seconds of slow calls.
  */
 import type { SunwiseError } from '../../base/errors.ts'
-import { DiskHealth } from '../../engine/storage/disk-health.ts'
+import { Hysteresis } from '../../base/hysteresis.ts'
 import { ControlWord, type ShardMemory } from '../../engine/storage/shard-memory.ts'
 import { DiskReserve, writeDiskState } from '../../engine/storage/space/disk-reserve.ts'
 import type { Logger } from '../../env.ts'
@@ -32,7 +32,7 @@ export class DiskMonitor {
   readonly #options: DiskMonitorOptions
   readonly reserve: DiskReserve
   #wasFull = false
-  readonly health = new DiskHealth()
+  readonly stall = new Hysteresis()
   readonly timeline = new DiskTimeline()
   /** Copies of the memory of all disk timers, as of the last tick. */
   #timers: readonly Int32Array[] = []
@@ -98,9 +98,9 @@ export class DiskMonitor {
     const before = this.#timers
     const shared = [catalogTimer.words, ...memories().map(({ control }) => diskTimerWordsOf(control))]
     this.#timers = shared.map((words) => words.slice())
-    this.health.sample(before.some((words, index) => hadSlowCall(words, this.#timers[index]!)))
+    this.stall.sample(before.some((words, index) => hadSlowCall(words, this.#timers[index]!)))
     // Requests for probes would pile up at a thread that is blocked.
-    if (this.health.needsProbe && !this.#timers.some(isBlockedOnDisk)) probe()
+    if (this.stall.isInDoubt && !this.#timers.some(isBlockedOnDisk)) probe()
   }
 
   /** Returns an upper estimate: the data in memory and in tables, plus the log of this process run. */

@@ -15,8 +15,11 @@ const Word = {
   blockingCalls: 1,
   /** The low bits of the monotonic time at which the latest blocking call began. */
   blockedAtMs: 2,
+  /** The syncs of the log since the last `takeSyncMs`, and their total time in microseconds. */
+  syncs: 3,
+  syncUs: 4,
 } as const
-const wordCount = 3
+const wordCount = 5
 const tickMs = 50
 
 /**
@@ -48,6 +51,14 @@ export function hadSlowCall(before: Int32Array, now: Int32Array): boolean {
   return isBlockedOnDisk(now) && now[Word.blockingCalls] === before[Word.blockingCalls]
 }
 
+/** Returns the mean time of the syncs of these timers since the previous call. Undefined if none has ended. */
+export function takeSyncMs(timers: readonly Int32Array[]): number | undefined {
+  const take = (word: number): number =>
+    timers.reduce((sum, words) => sum + (Atomics.exchange(words, word, 0) >>> 0), 0)
+  const syncs = take(Word.syncs)
+  return syncs === 0 ? undefined : take(Word.syncUs) / syncs / 1000
+}
+
 export class DiskTimer {
   readonly words: Int32Array
   readonly timeline: DiskTimeline | undefined
@@ -58,6 +69,11 @@ export class DiskTimer {
   constructor(words: Int32Array = new Int32Array(wordCount), timeline?: DiskTimeline) {
     this.words = words
     this.timeline = timeline
+  }
+
+  recordSync(durationMs: number): void {
+    Atomics.add(this.words, Word.syncUs, 1000 * durationMs)
+    Atomics.add(this.words, Word.syncs, 1)
   }
 
   beginBlocking(): void {

@@ -517,6 +517,7 @@ class HostFile implements DiskFile {
     const startMs = performance.now()
     const isSmall = this.#unsyncedBytes <= inlineBytesMax
     const measure = (endMs: number): void => {
+      timer.recordSync(endMs - startMs)
       if (isSmall) disk.syncMs += syncWeight * (endMs - startMs - disk.syncMs)
     }
     this.#unsyncedBytes = 0

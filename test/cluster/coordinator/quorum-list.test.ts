@@ -42,7 +42,7 @@ function listFrom(holder: string, limit: number, keyOf = keyOfPartition, options
     siteOf: () => 'default',
     readersOf: () => [holder],
     isAlive: () => true,
-    isStalled: () => false,
+    speedOf: () => 'normal',
   }
   const result: { error?: SunwiseError | undefined; found?: FoundPage | undefined } = {}
   new QuorumList({
@@ -112,7 +112,7 @@ function listFromSets(coveredBy: (node: string, partitions: readonly number[]) =
     epoch: 1,
     readersOf: (partition) => replicaSets[partition % 3]!,
     isAlive: () => ++livenessChecks > 0,
-    isStalled: () => false,
+    speedOf: () => 'normal',
   }
   const result: { error?: SunwiseError | undefined; found?: FoundPage | undefined } = {}
   new QuorumList({
@@ -189,7 +189,7 @@ function listDiffering(later: number, timeoutMs: number) {
     epoch: 1,
     readersOf: () => ['a', 'b'],
     isAlive: () => true,
-    isStalled: () => false,
+    speedOf: () => 'normal',
   }
   let page: FoundPage | undefined
   new QuorumList({
@@ -244,7 +244,7 @@ test('QuorumList: records the wait for a replica that has not responded, until t
     epoch: 1,
     readersOf: () => readers,
     isAlive: () => true,
-    isStalled: () => false,
+    speedOf: () => 'normal',
   }
   const lists = new QuorumList({
     self: 'self',
@@ -276,7 +276,7 @@ test('QuorumList asks no further replica of a round from before a fence', () => 
     epochsAt: () => ({ epoch, minEpoch: epoch }),
     readersOf: () => readers,
     isAlive: () => true,
-    isStalled: () => false,
+    speedOf: () => 'normal',
   })
   let replicaMap = replicaMapAt(1, ['a', 'b', 'c'])
   const pageOf =

@@ -119,9 +119,9 @@ test('Reachability: a member is overdue later only while all members respond lat
     mute.add('p0')
     reachability.requested('p0')
     fixture.pass(expectedMs - tickMs)
-    assert.equal(reachability.isSlow('p0'), false)
+    assert.equal(reachability.isOverdue('p0'), false)
     fixture.pass(tickMs)
-    assert.equal(reachability.isSlow('p0'), true)
+    assert.equal(reachability.isOverdue('p0'), true)
   }
 })
 
@@ -132,7 +132,7 @@ test('Reachability: a member in another site is overdue later', () => {
   fixture.mute.add('p0')
   reachability.requested('p0')
   fixture.pass(800 - tickMs)
-  assert.equal(reachability.isSlow('p0'), false)
+  assert.equal(reachability.isOverdue('p0'), false)
   fixture.pass(tickMs)
-  assert.equal(reachability.isSlow('p0'), true)
+  assert.equal(reachability.isOverdue('p0'), true)
 })

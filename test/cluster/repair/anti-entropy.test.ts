@@ -102,7 +102,7 @@ class Fixture {
       fallbacksOf: () => [],
       isDown: () => false,
       isSuspect: () => false,
-      isStalled: () => false,
+      speedOf: () => 'normal',
       isAlive: (node) => this.alive.has(node),
       changedAt: () => 1,
       epochsAt: () => ({ epoch: this.epoch, minEpoch: 1 }),

@@ -86,7 +86,8 @@ class HintFixture {
       epoch: () => this.epoch,
       replicaPlans: { minEpochOf: () => this.epoch },
       promisedTerms: { learn: () => {} },
-      congestion: { recordLatency: () => {} },
+      recordLatency: () => {},
+      stragglers: { estimateFor: () => undefined },
       // `settle` sends the packets.
       defer: () => {},
       send: (to, bytes) => this.sent.push(...entriesIn(bytes).map((entry) => ({ to, entry }))) > 0,
@@ -129,7 +130,7 @@ class HintFixture {
         fallbacksOf: () => [],
         isDown: () => false,
         isSuspect: () => false,
-        isStalled: () => false,
+        speedOf: () => 'normal',
         isAlive: (node) => this.alive.has(node),
         changedAt: () => 1,
         epochsAt: () => ({ epoch: this.epoch, minEpoch: this.epoch }),

@@ -105,7 +105,7 @@ class Fixture {
         fallbacksOf: () => [],
         isAlive: (node) => this.alive.has(node),
         isSuspect: () => false,
-        isStalled: () => false,
+        speedOf: () => 'normal',
         changedAt: () => 1,
         epochsAt: () => ({ epoch: 5, minEpoch: 1 }),
         accepts: () => true,

@@ -39,7 +39,8 @@ class Fixture {
     epoch: () => this.epoch,
     replicaPlans: { minEpochOf: (partition) => partition },
     promisedTerms: { learn: (...term) => this.learned.push(term) },
-    congestion: { recordLatency: (latencyMs) => this.latencies.push(latencyMs) },
+    recordLatency: (latencyMs) => this.latencies.push(latencyMs),
+    stragglers: { estimateFor: () => undefined },
     defer: (run) => this.#deferred.push(run),
     send: (node, bytes) => {
       const packet = new ReceivedPacket()

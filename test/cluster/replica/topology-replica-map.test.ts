@@ -9,7 +9,7 @@ test('TopologyReplicaMap: partitions with the same readers share one array', () 
   const joins = [1, 2, 3].map((node): MemberChange => ({ type: 'join', ...memberOf(node) }))
   const topology = settled(afterTransition(first, (before) => changeMembers(before, joins)))
   const peers = { isAlive: () => true, isSuspect: () => false, isGone: () => false }
-  const replicaMap = new TopologyReplicaMap(topology, idOf(0), peers, new Set())
+  const replicaMap = new TopologyReplicaMap(topology, idOf(0), peers, () => 'normal')
   const readers = topology.partitions.map((_, partition) => replicaMap.readersOf(partition, 'site'))
   const distinct = new Set(readers.map((nodes) => nodes.join())).size
   assert.ok(distinct > 1 && distinct < readers.length, `${distinct} sets of readers`)

@@ -3,6 +3,7 @@
  * them. They outlive the process (sim-node.ts).
  */
 import assert from 'node:assert/strict'
+import { Hysteresis } from '../../../src/base/hysteresis.ts'
 import type { SeededRandom } from '../../../src/base/seeded-random.ts'
 import {
   ClusterVersion,
@@ -14,7 +15,6 @@ import { resyncAllEdit } from '../../../src/cluster/repair/resync-list.ts'
 import { readResyncList } from '../../../src/cluster/repair/resync-list-format.ts'
 import type { Topology } from '../../../src/cluster/topology/topology.ts'
 import { acceptorCodec } from '../../../src/cluster/topology/topology-log-store.ts'
-import { DiskHealth } from '../../../src/engine/storage/disk-health.ts'
 import type { Catalog } from '../../../src/env.ts'
 import type { ActorId } from '../../../src/model/versions/version-set.ts'
 import { SimCatalog, type SimCatalogImage } from '../sim-catalog.ts'
@@ -64,7 +64,7 @@ export abstract class SimMachine {
   protected founds: Topology | undefined
   /** The commits of the catalog that wait while the disk hangs. Undefined while it works. */
   #hungCommits: (() => void)[] | undefined
-  protected diskHealth = new DiskHealth()
+  protected diskStall = new Hysteresis()
   #diskSampleAtMs = 0
   /** The reading of an exact clock at simulated time 0. */
   #exactMs: number
@@ -218,7 +218,7 @@ export abstract class SimMachine {
     const { nowMs } = this.options.events
     if (nowMs < this.#diskSampleAtMs) return
     this.#diskSampleAtMs = nowMs + diskSampleMs
-    this.diskHealth.sample(this.#hungCommits !== undefined)
+    this.diskStall.sample(this.#hungCommits !== undefined)
   }
 
   /** Makes one of the next disk calls fail permanently. */
@@ -234,7 +234,7 @@ export abstract class SimMachine {
   protected releaseDisk(): void {
     this.#hungCommits = undefined
     this.disk.completions = 'immediate'
-    this.diskHealth = new DiskHealth()
+    this.diskStall = new Hysteresis()
   }
 
   get hasSnapshot(): boolean {

@@ -21,7 +21,7 @@ function simCluster(consistency: 'available' | 'strong', nodes = 3) {
   client.put(first, key, 'before')
   sim.pass(1000)
   const shedding = (): string[] =>
-    sim.nodes.flatMap((each) => (each.isUp && each.node.peers.stalledDisks.shedsClients ? each.name : []))
+    sim.nodes.flatMap((each) => (each.isUp && each.node.peers.slowNodes.shedsClients ? each.name : []))
   return { sim, client, first, second, third, shedding }
 }
 
@@ -43,7 +43,7 @@ for (const consistency of ['available', 'strong'] as const) {
     assert.ok(sim.passUntil(() => client.held(first, key) === sim.nodes.at(-1)!.name, 30_000))
     sim.pass(7500)
     assert.deepEqual(shedding(), [])
-    assert.ok(sim.nodes.every(({ node }) => !node.peers.stalledDisks.has(first.nodeId)))
+    assert.ok(sim.nodes.every(({ node }) => node.peers.speedOf(first.nodeId) !== 'stalled'))
   })
 
   for (const failure of ['is down', 'refuses', 'is silent'] as const) {
@@ -60,7 +60,7 @@ for (const consistency of ['available', 'strong'] as const) {
       }
       third.resumeDisk()
       client.put(first, key, 'after', { timeoutMs: 2000 })
-      assert.ok(first.node.peers.stalledDisks.has(third.nodeId))
+      assert.ok(first.node.peers.speedOf(third.nodeId) === 'stalled')
     })
   }
 
@@ -91,7 +91,7 @@ for (const consistency of ['available', 'strong'] as const) {
         sim.events.after(atMs, () => {
           // Once the faults of a run are over, its requests must succeed.
           if (sim.isHealed) for (const node of sim.nodes) node.resumeDisk()
-          stalls += sim.nodes.filter((each) => each.isUp && each.node.peers.stalledDisks.has(each.nodeId)).length
+          stalls += sim.nodes.filter((each) => each.isUp && each.node.peers.speedOf(each.nodeId) === 'stalled').length
         })
       }
       assert.deepEqual(sim.run().violations, [], seed)

@@ -1,0 +1,81 @@
+/**
+ * Knows which members have declared themselves **slow** (slowness-detector.ts) or **stalled**, which
+ * means that a disk or a shard hangs (os/disk/disk-monitor.ts). Such a node still responds to pings,
+ * so reachability.ts cannot tell. docs/design/failures.md has a table of all states of a node.
+ *
+ * A node repeats its declaration to all members while it holds. A declaration expires, so neither a
+ * lost message nor a restart leaves a node marked. No guarantee depends on declarations.
+ */
+import { SlownessDetector, type SlownessDetectorOptions } from './slowness-detector.ts'
+import type { SlowCause, SpeedMessage } from './speed-messages.ts'
+
+export type SlowNodesOptions = SlownessDetectorOptions & {
+  readonly self: string
+  readonly isStalled: () => boolean
+  /** Returns the other members that this node can reach. */
+  readonly peers: () => readonly string[]
+}
+
+/** A node is stalled, or else slow for this cause. */
+export type DeclaredState = SlowCause | 'stalled'
+
+const repeatMs = 250
+const expiryMs = 1500
+/**
+ * Time to wait for the declarations of peers before shedding clients. Nodes on shared storage
+ * stall together, and all of them declare that within this time.
+ */
+const peerNoticeMs = 750
+
+export class SlowNodes {
+  readonly detector: SlownessDetector
+  readonly #options: SlowNodesOptions
+  /** The latest declaration of each member, including this node, and when it expires. */
+  readonly #declared = new Map<string, { readonly state: DeclaredState; readonly untilMs: number }>()
+  #stalledSinceMs: number | undefined
+  #declareAtMs = 0
+  #shedsClients = false
+
+  constructor(options: SlowNodesOptions) {
+    this.#options = options
+    this.detector = new SlownessDetector(options)
+  }
+
+  /** Whether clients should leave this node: it is stalled, and some peer is not. */
+  get shedsClients(): boolean {
+    return this.#shedsClients
+  }
+
+  /** Whether any member is slow or stalled. */
+  get hasAny(): boolean {
+    return this.#declared.size > 0
+  }
+
+  stateOf(nodeId: string): DeclaredState | undefined {
+    return this.hasAny ? this.#declared.get(nodeId)?.state : undefined
+  }
+
+  /** Handles the message of another member. */
+  receive(from: string, message: SpeedMessage, nowMs: number): void {
+    if (message.type === 'declaration') this.#declared.set(from, { state: message.state, untilMs: nowMs + expiryMs })
+    else this.detector.receive(from, message, nowMs)
+  }
+
+  /** Call this every 20 to 100 ms. */
+  tick(nowMs: number): void {
+    const { self, isStalled, peers, send } = this.#options
+    this.detector.tick(nowMs)
+    for (const [nodeId, { untilMs }] of this.#declared) if (untilMs <= nowMs) this.#declared.delete(nodeId)
+    const state = isStalled() ? 'stalled' : this.detector.cause
+    this.#stalledSinceMs = state === 'stalled' ? (this.#stalledSinceMs ?? nowMs) : undefined
+    this.#shedsClients =
+      nowMs - (this.#stalledSinceMs ?? nowMs) >= peerNoticeMs &&
+      peers().some((each) => this.stateOf(each) !== 'stalled')
+    if (state === undefined || nowMs < this.#declareAtMs) return
+    this.#declareAtMs = nowMs + repeatMs
+    const declaration = { type: 'declaration', state } as const
+    // It expires here when it does at the others, so that all agree on leaders and origins.
+    this.receive(self, declaration, nowMs)
+    for (const nodeId of peers()) send(nodeId, declaration)
+  }
+}

@@ -1,0 +1,54 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { SlownessDetector, slowCauseOf } from '../../../src/cluster/membership/slowness-detector.ts'
+import type { SpeedSample } from '../../../src/cluster/membership/speed-messages.ts'
+
+const healthy: SpeedSample = { lateMs: 1, cpuShare: 0.2, roundTripMs: 0.5, syncMs: 2 }
+
+function causeOf(own: Partial<SpeedSample>, peers: Partial<SpeedSample>[] = [{}, {}]): string | undefined {
+  return slowCauseOf(
+    { ...healthy, ...own },
+    peers.map((peer) => ({ ...healthy, ...peer })),
+  )
+}
+
+test('slowCauseOf: names the part that is slow, and the CPU if all seem to be', () => {
+  assert.equal(causeOf({ syncMs: 50 }), 'disk')
+  assert.equal(causeOf({ roundTripMs: 50 }), 'network')
+  assert.equal(causeOf({ lateMs: 25, roundTripMs: 50, syncMs: 50 }), 'cpu')
+  assert.equal(causeOf({ lateMs: 8, roundTripMs: 8, syncMs: 8 }), undefined)
+})
+
+test('slowCauseOf: a node is not slow if half of its peers are alike or unknown, or if it is only busy', () => {
+  assert.equal(causeOf({ syncMs: 50 }, [{}, { syncMs: 40 }]), undefined)
+  assert.equal(causeOf({ syncMs: 50 }, [{}, {}, {}, { syncMs: 40 }]), 'disk')
+  assert.equal(causeOf({ syncMs: 50 }, [{}, { syncMs: undefined }]), undefined)
+  assert.equal(causeOf({ lateMs: 25, syncMs: 30, cpuShare: 0.9 }), undefined)
+})
+
+/** Runs one sample for each character, where `x` is late. Returns `S` for each after which the node is slow. */
+function verdictsOf(samples: string): { readonly verdicts: string; readonly messages: number } {
+  let [index, messages, verdicts] = [0, 0, '']
+  const detector: SlownessDetector = new SlownessDetector({
+    measureSpeed: () => ({ ...healthy, lateMs: samples[index] === 'x' ? 30 : 1 }),
+    nearPeers: () => ['a', 'b'],
+    send: (to) => {
+      messages++
+      detector.receive(to, { type: 'response', sentMs: 500 * index, sample: healthy }, 500 * index)
+    },
+  })
+  for (; index < samples.length; index++) {
+    detector.tick(500 * index)
+    verdicts += detector.cause === 'cpu' ? 'S' : '.'
+  }
+  return { verdicts, messages }
+}
+
+test('SlownessDetector: a pause in each second makes a node slow, but rare pauses do not', () => {
+  assert.equal(verdictsOf('x.x.x.x...........').verdicts, '......SSSSSSSSSS..')
+  assert.equal(verdictsOf('x...x...x...x...x').verdicts, '.................')
+})
+
+test('SlownessDetector: a healthy node sends no messages', () => {
+  assert.equal(verdictsOf('..........').messages, 0)
+})
