@@ -54,7 +54,7 @@ export function fitMemory(setting: MemorySetting, layout: Layout, shardsMax: num
   const hasMemoryFor = (shards: number): boolean => {
     const fittingBytes = Math.min(wantedBytes, fittingMemoryBytes({ shards, valueBytesMax }, use))
     if (shardsCarriedBy({ memoryBytes: isSet ? setting : fittingBytes, valueBytesMax }) < shards) return false
-    return shards <= shardsInBase || fittingBytes === wantedBytes || (!isSet && fittingBytes >= shards * shardBytesMin)
+    return fittingBytes === wantedBytes || (isSet ? shards <= shardsInBase : fittingBytes >= shards * shardBytesMin)
   }
   let shards = layout.shards || shardsMax
   while (layout.shards === 0 && shards > 1 && !hasMemoryFor(shards)) shards--

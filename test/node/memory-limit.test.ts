@@ -48,6 +48,11 @@ test('the default, max and the advised memory have a plan within the limit (slow
   }
 })
 
+test('a server in 512 MiB has one shard, because each serving thread adds to a burst', (t) => {
+  container(t, 512)
+  assert.equal(sizesOf(unset, { isMember: false }).shards, 1)
+})
+
 test('a large limit keeps the default of 1 GiB, and max takes most of it', (t) => {
   container(t, 8192)
   assert.deepEqual(sizesOf(unset, { isMember: false }), { ...unset, memoryBytes: 1024 * MiB, shards: 8 })
