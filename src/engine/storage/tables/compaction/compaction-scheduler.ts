@@ -79,6 +79,11 @@ const picksEveryMs = 5_000
 /** On a full disk, writes wait for space. So compactions start at smaller shares of dead data. */
 const fullDisk = { deadShareMax: 0.05, idleDeadShareMax: 0.02, rewriteShare: 0.02 } as const
 /**
+ * On a nearly full disk, an idle shard does not compact only to speed up reads. The old files stay
+ * until their last partition is compacted, so the copies could fill the disk.
+ */
+const nearlyFullDisk = { idleYoungShare: Number.POSITIVE_INFINITY } as const
+/**
  * When a fourth node joins, a quarter of each table becomes waste, and a rewrite would write three
  * bytes for each that it frees. While the free space is several times the size of the tables, that
  * much waste is left to the compactions that later writes cause anyway.
@@ -289,7 +294,8 @@ export class CompactionScheduler {
     // Free space that is not monitored may be short.
     const isAmple = Number.isFinite(freeBytes) && !this.#isLowOnSpace && freeBytes > ampleSpace.timesTables * tableBytes
     const { wasteShareMax } = isAmple ? ampleSpace : compactionDefaults
-    return { ...compactionDefaults, ...(this.#isDiskFull ? fullDisk : {}), ...slices, wasteShareMax }
+    const whileNotFull = this.#isLowOnSpace ? nearlyFullDisk : {}
+    return { ...compactionDefaults, ...(this.#isDiskFull ? fullDisk : whileNotFull), ...slices, wasteShareMax }
   }
 
   #state(monotonicMs: number, removalMs: number): Omit<CompactionState, 'busy'> {

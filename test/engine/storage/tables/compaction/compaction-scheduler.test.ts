@@ -150,3 +150,20 @@ test('CompactionScheduler: with ample space, a rewrite writes at most two bytes 
   }
   assert.deepEqual([reasonFor(1, 1e6), reasonFor(2, 1e6), reasonFor(1, 15_000)], [undefined, 'rewrite', 'rewrite'])
 })
+
+test('An idle shard on a nearly full disk starts no compaction that would free nothing', () => {
+  const reasonOf = (isLowOnSpace: boolean): string | undefined => {
+    const scene = new Scene()
+    const { schedule, stats, nowMs } = scene
+    const [older, newer] = ['0000000000000001', '0000000000000002']
+    scene.write(older, noPurgeTimes)
+    stats.set(newer, { ...stats.get(older)!, tableId: newer })
+    const entries = [older, newer].map((tableId, index) => ({ tableId, sequence: index + 1, level: 0, ...partitions }))
+    const manifest = TableManifest.from(partitions, entries)
+    const disk = { freeBytes: 10_000, isLowOnSpace, isFull: false }
+    schedule.update(nowMs, disk)
+    return schedule.pick({ manifest, stats, reservedRanges: [], debt: 0 }, nowMs, nowMs, disk)?.reason
+  }
+  assert.equal(reasonOf(false), 'settle')
+  assert.equal(reasonOf(true), undefined)
+})
