@@ -254,7 +254,8 @@ const spaceWaits = new WeakMap<
   { readonly question: string; readonly wait: EvictionWait | undefined }
 >()
 
-function spaceWaitOf(
+/** Returns the reason to wait, if the data of these evictions does not fit. */
+export function spaceWaitOf(
   topology: Topology,
   changes: readonly MemberChange[],
   reports: GatheredReports,

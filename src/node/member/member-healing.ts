@@ -1,5 +1,6 @@
 /** Describes for the status what the cluster does about a member that is down, and about one that returns. */
-import type { Outlook } from '../../cluster/healing/healing-report.ts'
+import { spaceWaitOf } from '../../cluster/healing/decision.ts'
+import type { EvictionWait, Outlook } from '../../cluster/healing/healing-report.ts'
 import type { Reachability } from '../../cluster/membership/reachability.ts'
 import type { GatheredReports } from '../../cluster/reports.ts'
 import type { HealingChange, NodeHealing } from '../../cluster/status.ts'
@@ -68,11 +69,24 @@ export function healingOf(
   // If the eviction comes first, the waiting node joins at that time.
   if (replacementMs !== undefined)
     return { state: 'due', change: 'replacement', dueInMs: Math.min(replacementMs, evictionMs ?? replacementMs) }
-  if (outlook?.wait === undefined) return outlook && { state: 'due', change: 'eviction', dueInMs: outlook.dueInMs }
+  if (outlook === undefined) return undefined
+  if (outlook.wait === undefined) {
+    const foreseen = foreseenWaitOf(topology, nodeId, reports)
+    return foreseen ? waits(foreseen) : { state: 'due', change: 'eviction', dueInMs: outlook.dueInMs }
+  }
   const isJoinEnough = outlook.wait.reason === 'tooFewNodes' && hasEnoughAfterJoins(topology, member, responds)
   return isJoinEnough
     ? { state: 'due', change: 'eviction', dueInMs: outlook.dueInMs, afterJoin: true }
     : waits(outlook.wait)
+}
+
+/** The driver checks the space only when an eviction is due, but the operator can use the time until then. */
+function foreseenWaitOf(topology: Topology, nodeId: string, reports: GatheredReports): EvictionWait | undefined {
+  // A plan is costly, and a node seldom receives more than it already has.
+  const isAmple = reports
+    .values()
+    .every(({ spare, figures }) => (spare?.bytes ?? Infinity) > (figures['dataBytes'] ?? 0))
+  return isAmple ? undefined : spaceWaitOf(topology, [{ type: 'leave', nodeId, isDown: true }], reports)
 }
 
 /** Returns the time until a waiting node replaces a member. Undefined if none will. */

@@ -97,3 +97,13 @@ test('The log mentions the eviction and leaves the advice to the status', () => 
   assert.doesNotMatch(messageOf('member.down', { ...down, isLeaving: true, isEvicted: true }), /remove|force/)
   assert.match(messageOf('member.stopped', down), /the cluster evicts it/)
 })
+
+test('The outlook says before an eviction is due that its data will not fit', () => {
+  const healing = { silent: [], outlooks: [{ nodeId: idOf(4), dueInMs: 7000, wait: undefined }] }
+  const stateWith = (bytes: number): string | undefined => {
+    const report = reportWith({ healing, figures: { dataBytes: 1e9 }, spare: { bytes, of: 'disk' } })
+    const reports = new Map([0, 1, 2, 3].map((index) => [idOf(index), report]))
+    return healingOf(named, named.members[4]!, reports, { isAlive: () => false, isSuspect: () => false })?.state
+  }
+  assert.deepEqual([1e8, 5e8].map(stateWith), ['waits', 'due'])
+})
