@@ -282,6 +282,21 @@ tests:
       - { expr: *alert, eval_time: 22m, exp_samples: [{ labels: '{member="a"}', value: 1 }] }
       - { expr: *alert, eval_time: 48m, exp_samples: [{ labels: '{member="a"}', value: 1 }] }
 
+  - name: The disk, the CPU or the network of one node is slow
+    interval: 1m
+    input_series:
+      - series: sunwise_node_slow{job="kv", instance="a", cause="disk"}
+        values: 0x9 1x200
+      # Two slow minutes are no reason for an alert.
+      - series: sunwise_node_slow{job="kv", instance="b", cause="cpu"}
+        values: 0x9 1 1 0x200
+    promql_expr_test:
+      - expr: &alert count by (instance, cause) (ALERTS{alertname="SunwiseNodeSlow", alertstate="firing", severity="warning"})
+        eval_time: 17m
+        exp_samples: []
+      - { expr: *alert, eval_time: 18m, exp_samples: [{ labels: '{instance="a", cause="disk"}', value: 1 }] }
+      - { expr: *alert, eval_time: 130m, exp_samples: [{ labels: '{instance="a", cause="disk"}', value: 1 }] }
+
   - name: A disk hangs
     interval: 1m
     input_series:

@@ -227,7 +227,7 @@ export const EventTable = {
   ),
 
   'problem.began': warn(
-    'the status shows a problem with the quorum, a site, the voters, memory, the clock or a key',
+    'the status shows a problem with the quorum, a site, the voters, memory, a slow node, the clock or a key',
     (f: { kind: string; problem: string; advice?: string | undefined }) =>
       f.advice === undefined ? f.problem : `${f.problem}. ${f.advice}`,
   ),

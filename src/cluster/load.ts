@@ -88,7 +88,16 @@ export const percentText = (share: number): string => `${Math.round(100 * share)
 
 /** A reason why the cluster is slow, or may soon be (node/monitoring/load/causes.ts). */
 export type LoadCause = {
-  readonly kind: 'noResponse' | 'cpu' | 'disk' | 'busyThread' | 'siteLag' | 'hotKey' | 'hotTag' | 'slowRequests'
+  readonly kind:
+    | 'noResponse'
+    | 'cpu'
+    | 'disk'
+    | 'network'
+    | 'busyThread'
+    | 'siteLag'
+    | 'hotKey'
+    | 'hotTag'
+    | 'slowRequests'
   /** Both are whole sentences. */
   readonly message: string
   readonly advice: string
@@ -99,6 +108,8 @@ export type NodeLoad = Partial<LoadRates & ThreadShares> & {
   readonly name: string
   readonly site: string
   readonly hasResponded: boolean
+  /** Set while the node declares that this resource is much slower than that of its peers. */
+  readonly slowCause?: 'cpu' | 'network' | 'disk' | undefined
   /** The time that the figures cover. */
   readonly periodMs?: number | undefined
   /** Number of the slow requests of its clients. */

@@ -55,6 +55,12 @@ export class SlowNodes {
     return this.hasAny ? this.#declared.get(nodeId)?.state : undefined
   }
 
+  /** Returns why a node is slow, by default this one. Undefined if it is healthy or stalled. */
+  slowCauseOf(nodeId = this.#options.self): SlowCause | undefined {
+    const state = this.stateOf(nodeId)
+    return state === 'stalled' ? undefined : state
+  }
+
   /** Handles the message of another member. */
   receive(from: string, message: SpeedMessage, nowMs: number): void {
     if (message.type === 'declaration') this.#declared.set(from, { state: message.state, untilMs: nowMs + expiryMs })

@@ -19,6 +19,7 @@ import { compareNames, defaultSiteName } from '../../model/names.ts'
 import type { MemberLoad } from '../monitoring/load/load-monitor.ts'
 import { type ImpactInput, isImpaired, type NodeCondition, unimpaired } from '../monitoring/status/impact.ts'
 import { type DatedFinding, dated, type Finding, listOf } from '../monitoring/status/problems.ts'
+import { LastingSlowness } from '../monitoring/status/slowness.ts'
 import type { NodeView } from '../monitoring/status/status-document.ts'
 import type { MemberView, NodesView } from '../monitoring/status/status-monitor.ts'
 import { partitionCountsOf } from './cluster-report.ts'
@@ -53,6 +54,7 @@ export class MemberObserver implements MemberView, MemberLoad {
   readonly #lastReports = new Map<string, NodeReport>()
   /** The members that were down since their latest report. They may have restarted with other addresses. */
   readonly #outdated = new Set<string>()
+  readonly #slowness = new LastingSlowness()
   #nextRefreshMs = 0
   #shown: { readonly atMs: number; readonly findings: readonly DatedFinding[] } = { atMs: 0, findings: [] }
 
@@ -127,6 +129,8 @@ export class MemberObserver implements MemberView, MemberLoad {
     const member = this.#options.member()
     const memberStatus = this.#options.lifecycle.status
     const { name } = this
+    const declared = member?.peers.slowNodes.slowCauseOf()
+    const slowCause = this.#slowness.update(declared, this.clock.monotonicMs())
     // A node that has just joined again keeps this status until it serves.
     if (memberStatus === 'removed' && this.#own === undefined) return [this.#departure()]
     if (member === undefined || this.#own === undefined)
@@ -143,6 +147,7 @@ export class MemberObserver implements MemberView, MemberLoad {
       lacking !== undefined && isReceiver() && { kind: 'noHeadroom', node: name, detail: lacking },
       this.#options.lifecycle.isForked && { kind: 'forked', node: name },
       member.repair.oversized.countPartitions() > 0 && { kind: 'keyTooLarge', node: name },
+      slowCause !== undefined && { kind: 'slow', node: name, detail: slowCause },
       clockSync.isSkewed && { kind: 'clock', node: name, detail: offsetText(clockSync.offsetMs) },
     ]
     // A node that has just started has not heard from the others yet.
@@ -261,7 +266,12 @@ export class MemberObserver implements MemberView, MemberLoad {
     const reports = await gatherAt(member, { load })
     return members.map((node) => {
       const report = reports.get(node.nodeId)
-      return { ...node, report: report?.load, lags: report?.lags }
+      return {
+        ...node,
+        report: report?.load,
+        lags: report?.lags,
+        slowCause: member.peers.slowNodes.slowCauseOf(node.nodeId),
+      }
     })
   }
 

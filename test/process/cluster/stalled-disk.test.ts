@@ -6,6 +6,8 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { connect } from '../../../src/client/connect.ts'
 import type { ClusterStatus } from '../../../src/cluster/status.ts'
 import { ThreadLimits } from '../../../src/config.ts'
+import { sunwise } from '../../cli/run-command.ts'
+import { Load } from '../../support/load.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { until } from '../../support/wait.ts'
 import { faultEnvironment, giveOrder, hangCalls } from '../faults.ts'
@@ -65,6 +67,42 @@ test('A member whose shard is blocked by its disk is not ready, is avoided, and 
   assert.doesNotMatch(sick.stderr, /shard\.crashed/)
   for (const name of buckets)
     for (const key of keys) assert.equal(await textAt(sick, `/v1/kv/${name}/${key}`), 'during')
+})
+
+test('A member with slow syncs stays ready, and the metric, top, the status and the log name it (nightly)', async (t) => {
+  await using held = new AsyncDisposableStack()
+  const founders = [0, 1, 2].map((index) => {
+    const founder = faulty(temporaryDirectory(t), 1)
+    return { ...founder, flags: [...founder.flags, '--name', `db${index + 1}`] }
+  })
+  const [slow, healthy] = (await foundCluster(held, founders)) as [ServerProcess, ServerProcess]
+  held.use(
+    new Load(1, async (_, count) => {
+      await Promise.all([healthy.request('PUT', `/v1/kv/default/key${count}`, 'x'), delay(50)])
+    }),
+  )
+  const untilShown = async (pattern: RegExp, read: () => Promise<string> | string): Promise<void> => {
+    let text = ''
+    const isShown = async (): Promise<boolean> => {
+      await delay(250)
+      text = await read()
+      return pattern.test(text)
+    }
+    await until(`${pattern} is shown`, isShown, { limitMs: 120_000, explain: () => text })
+  }
+  const outputOf = (command: string) => async () =>
+    (await sunwise(`${command} --endpoint ${healthy.ready.http}`)).output
+
+  await giveOrder(founders[0]!.orders, 0, 'slow 600000 100')
+  await untilShown(/^sunwise_node_slow\{cause="disk"\} 1$/m, () => textAt(slow, '/metrics'))
+  await untilShown(/^Slow disk: .*(db1 is much slower|Requests avoid db1)/m, outputOf('top'))
+  await untilShown(/the\sdisk\sof\sdb1\sis\smuch\sslower.*^db1 [^\n]*slow disk/ms, outputOf('status'))
+  await untilShown(/problem\.began.*of db1 is much slower/, () => slow.stderr)
+  assert.ok(await isReady(slow))
+
+  await giveOrder(founders[0]!.orders, 0, 'slow 0 0')
+  await untilShown(/problem\.ended.*of db1 is much slower/, () => slow.stderr)
+  await untilShown(/^sunwise_node_slow\{cause="disk"\} 0$/m, () => textAt(slow, '/metrics'))
 })
 
 test('A single node with two shards reports syncs that hang or are slow, and stays ready (nightly)', async (t) => {

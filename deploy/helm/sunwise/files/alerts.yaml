@@ -92,6 +92,19 @@ groups:
             Requests avoid {{ $labels.instance }} if other replicas can serve them. Check the device,
             and the limits of its volume.
 
+      # A share of the time also finds a node that recovers now and then, or whose cause changes.
+      - alert: SunwiseNodeSlow
+        expr: avg_over_time(sunwise_node_slow[10m]) > 0.33
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A node is much slower than the others
+          description: >-
+            The {{ $labels.cause }} of {{ $labels.instance }} is slow. Requests prefer the other
+            replicas, but must wait for this node if one of those fails. Run "sunwise top", which
+            says what to check.
+
       - alert: SunwiseMemoryFull
         expr: max without (shard) (sunwise_shard_write_refusal == 1)
         for: 5m
@@ -345,7 +358,7 @@ groups:
       - alert: SunwiseProblemLasts
         expr: |
           sunwise_problems{
-            kind!~"down|siteDown|noQuorum|unreplaced|forked|requestsFail|clock|timeChanged",
+            kind!~"down|siteDown|noQuorum|unreplaced|forked|requestsFail|clock|timeChanged|slow",
             kind!~"diskFull|diskStalled|memoryFull|damage|certificateExpires|certificateExpired"
           }
         for: 15m

@@ -14,7 +14,8 @@ import {
   troubleShares,
 } from '../../../cluster/load.ts'
 import type { SiteLag } from '../../../cluster/reports.ts'
-import { listOf } from '../status/problems.ts'
+import { capitalized, listOf } from '../status/problems.ts'
+import { slownessText, slowResources } from '../status/slowness.ts'
 
 export type LoadFigures = Pick<ClusterLoad, 'nodes' | 'keys' | 'tags'> & {
   readonly slowRequests: readonly Pick<SlowRequest, 'waitedFor'>[]
@@ -72,54 +73,89 @@ function silenceCauses(nodes: readonly NodeLoad[]): LoadCause[] {
   return [{ kind: 'noResponse', message, advice }]
 }
 
-function resourceCauses(nodes: readonly NodeLoad[]): LoadCause[] {
-  const rule = (
-    kind: LoadCause['kind'],
-    shareMin: number,
-    shareOf: (node: NodeLoad) => number | undefined,
-    words: (names: string, share: string) => string,
-    advice: string,
-  ): LoadCause[] => {
-    const troubled = nodes.filter((node) => (shareOf(node) ?? 0) >= Math.max(shareMin, troubleMsMin / node.periodMs!))
-    if (troubled.length === 0) return []
-    const worstShare = Math.max(...troubled.map((node) => shareOf(node)!))
-    // A node that is far worse than the others must stand out.
-    const found = troubled.filter((node) => shareOf(node)! >= worstShare / 2)
-    const worst = percentText(worstShare)
-    return [{ kind, message: words(namesOf(found), `${found.length > 1 ? 'up to ' : ''}${worst} of the time`), advice }]
-  }
-  return [
-    ...rule(
-      'disk',
-      troubleShares.slowDisk,
+/** How to find the nodes that lacked a resource for a large share of the last minute. */
+type Shortage = {
+  readonly shareMin: number
+  readonly shareOf: (node: NodeLoad) => number | undefined
+  readonly words: (names: string, share: string) => string
+}
+
+type Resource = Pick<LoadCause, 'kind' | 'advice'> & { readonly title: string; readonly shortage?: Shortage }
+
+const allResources: readonly Resource[] = [
+  {
+    kind: 'disk',
+    title: 'Slow disk',
+    advice: slowResources.disk.advice,
+    shortage: {
+      shareMin: troubleShares.slowDisk,
       // A disk call needs a core twice: on the thread pool, and for its callback. A disk that is
       // slower than that explains is worse than the lack of CPU.
-      ({ slowDiskShare = 0, coreWaitShare = 0 }) => (slowDiskShare > 2 * coreWaitShare ? slowDiskShare : 0),
-      (names, share) => `Slow disk: the disk of ${names} was slow ${share}.`,
-      'Check the device, its IOPS limit, and other programs that use it.',
-    ),
-    ...rule(
-      'cpu',
-      troubleShares.coreWait,
-      (node) => node.coreWaitShare,
-      (names, share) => `Too little CPU: threads of ${names} waited for a core ${share}.`,
-      'Add cores, raise the CPU limit of the container, or move other programs away.',
-    ),
-    ...rule(
-      'busyThread',
-      troubleShares.busy,
-      (node) => node.nodeThreadShare,
-      (names, share) => `Busy thread: the node thread of ${names} ran ${share}.`,
-      'Spread the clients over all nodes, or add nodes.',
-    ),
-    ...rule(
-      'busyThread',
-      troubleShares.busy,
-      (node) => node.shardShare,
-      (names, share) => `Busy thread: a shard of ${names} ran ${share}.`,
-      'Unless a key or a tag is hot, raise --shards or add nodes.',
-    ),
-  ]
+      shareOf: ({ slowDiskShare = 0, coreWaitShare = 0 }) => (slowDiskShare > 2 * coreWaitShare ? slowDiskShare : 0),
+      words: (names, share) => `the disk of ${names} was slow ${share}`,
+    },
+  },
+  {
+    kind: 'cpu',
+    title: 'Too little CPU',
+    advice: slowResources.cpu.advice,
+    shortage: {
+      shareMin: troubleShares.coreWait,
+      shareOf: (node) => node.coreWaitShare,
+      words: (names, share) => `threads of ${names} waited for a core ${share}`,
+    },
+  },
+  { kind: 'network', title: 'Slow network', advice: slowResources.network.advice },
+  {
+    kind: 'busyThread',
+    title: 'Busy thread',
+    advice: 'Spread the clients over all nodes, or add nodes',
+    shortage: {
+      shareMin: troubleShares.busy,
+      shareOf: (node) => node.nodeThreadShare,
+      words: (names, share) => `the node thread of ${names} ran ${share}`,
+    },
+  },
+  {
+    kind: 'busyThread',
+    title: 'Busy thread',
+    advice: 'Unless a key or a tag is hot, raise --shards or add nodes',
+    shortage: {
+      shareMin: troubleShares.busy,
+      shareOf: (node) => node.shardShare,
+      words: (names, share) => `a shard of ${names} ran ${share}`,
+    },
+  },
+]
+
+/**
+ * Returns at most one cause for each resource. The figures also show a shortage that all nodes
+ * share, whereas a declaration is sooner, and also covers pauses and the network.
+ */
+function resourceCauses(nodes: readonly NodeLoad[]): LoadCause[] {
+  return allResources.flatMap(({ kind, title, advice, shortage }) => {
+    const measured = shortage && findShortage(nodes, shortage)
+    const slow = nodes.filter(({ slowCause }) => slowCause === kind)
+    const clauses = measured === undefined ? [] : [measured.text]
+    if (slow.some((node) => !measured?.nodes.includes(node))) clauses.push(slownessText(namesOf(slow), kind))
+    else if (slow.length > 0) clauses.push(`requests avoid ${namesOf(slow)}`)
+    const [first, ...others] = clauses
+    if (first === undefined) return []
+    return { kind, message: `${title}: ${[first, ...others.map(capitalized)].join('. ')}.`, advice: `${advice}.` }
+  })
+}
+
+function findShortage(
+  all: readonly NodeLoad[],
+  { shareMin, shareOf, words }: Shortage,
+): { nodes: NodeLoad[]; text: string } | undefined {
+  const troubled = all.filter((node) => (shareOf(node) ?? 0) >= Math.max(shareMin, troubleMsMin / node.periodMs!))
+  if (troubled.length === 0) return undefined
+  const worstShare = Math.max(...troubled.map((node) => shareOf(node)!))
+  // A node that is far worse than the others must stand out.
+  const nodes = troubled.filter((node) => shareOf(node)! >= worstShare / 2)
+  const share = `${nodes.length > 1 ? 'up to ' : ''}${percentText(worstShare)} of the time`
+  return { nodes, text: words(namesOf(nodes), share) }
 }
 
 function waitCausesOf({ nodes, slowRequests }: LoadFigures): LoadCause[] {

@@ -27,6 +27,7 @@ export type LoadNode = {
   readonly site: string
   readonly report?: LoadReport | undefined
   readonly lags?: readonly SiteLag[] | undefined
+  readonly slowCause?: NodeLoad['slowCause']
 }
 
 export type LoadView = {
@@ -42,7 +43,9 @@ export const userLabelOf = (user: string): string => user || '(anonymous)'
 export function loadDocument(view: LoadView, servingNode: string): ClusterLoad {
   const { atMs, buckets, caller } = view
   const reports = view.nodes.flatMap(({ report }) => report ?? [])
-  const nodes = view.nodes.map(nodeLoadOf).sort((a, b) => compareNames(a.name, b.name))
+  const nodes = view.nodes
+    .map((node) => ({ ...nodeLoadOf(node), ...(node.slowCause && { slowCause: node.slowCause }) }))
+    .sort((a, b) => compareNames(a.name, b.name))
   const slowRequests = view.nodes
     .flatMap((node) => node.report?.slowRequests.flatMap((request) => slowRequestOf(request, node, view) ?? []) ?? [])
     .sort((a, b) => b.atMs - a.atMs)

@@ -11,6 +11,7 @@ import { errorNumberOf } from '../../../base/errors.ts'
 import { countOf } from '../../../base/memory/shared-counter.ts'
 import { readSettlements } from '../../../cluster/coordinator-parts.ts'
 import { type MemberState, memberStates } from '../../../cluster/membership/member-state.ts'
+import { slowCauses } from '../../../cluster/membership/speed-messages.ts'
 import { repairKinds } from '../../../cluster/repair/repair-budget.ts'
 import type { SiteLag } from '../../../cluster/reports.ts'
 import { type Impact, type ImpactOperation, impactOperations } from '../../../cluster/status.ts'
@@ -418,6 +419,12 @@ export const metricTable = {
       'sunwise_site_lag_seconds',
       'Age of the oldest write of this node that a site has not confirmed. 0 for its own site',
       ({ lagMs }) => lagMs / 1000,
+    ),
+    cluster(
+      'sunwise_node_slow',
+      '1 if this resource of the node is much slower than that of the other nodes in its site',
+      (member, { cause }) => Number(member.peers.slowNodes.slowCauseOf() === cause),
+      { cause: slowCauses },
     ),
     cluster('sunwise_cluster_epoch', 'Epoch of the topology that this node uses', (member) => member.topology!.epoch),
     cluster(

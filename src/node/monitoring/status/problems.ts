@@ -2,6 +2,7 @@
 import { formatDurationMs } from '../../../base/duration.ts'
 import { removedAdvice } from '../../../base/events.ts'
 import type { NodeHealing, Problem } from '../../../cluster/status.ts'
+import { slownessText, slowResourceOf } from './slowness.ts'
 
 type Wording = {
   readonly severity: Problem['severity']
@@ -225,6 +226,12 @@ const wordings = {
     severity: 'warning',
     message: ({ detail }) => detail,
     advice: 'The work continues by itself once the cause is gone. The logs of the nodes say more',
+  },
+  // The detail is the cause.
+  slow: {
+    severity: 'warning',
+    message: ({ who, detail }) => slownessText(who, detail),
+    advice: (_, cause) => `${slowResourceOf(cause).advice}. Until then, requests prefer the other replicas`,
   },
   unreplaced: {
     severity: 'warning',

@@ -27,6 +27,7 @@ import {
   problemOf,
   worstFirst,
 } from './problems.ts'
+import { slowResourceOf } from './slowness.ts'
 
 export type NodeView = Pick<
   NodeStatus,
@@ -90,6 +91,7 @@ const harmless: readonly ProblemKind[] = [
   'certificateExpires',
   'memoryLow',
   'partitionLarge',
+  'slow',
   'unreplaced',
 ]
 /** The problems that show as the state of their node. */
@@ -236,6 +238,8 @@ function conditionOf(
 ): NodeStatus['condition'] {
   const worst = findings.find(({ kind }) => kind in conditions)
   if (worst !== undefined) return { text: conditions[worst.kind]!, severity: problemOf(worst).severity }
+  const slow = findings.find(({ kind }) => kind === 'slow')
+  if (slow !== undefined) return { text: `slow ${slowResourceOf(slow.detail).noun}`, severity: 'warning' }
   if (state !== 'normal') return undefined
   if (report.isStarting) return { text: 'starting', severity: 'busy' }
   return report.impaired.resyncing.length > 0 ? { text: 'resyncing', severity: 'busy' } : undefined

@@ -1,5 +1,6 @@
 /** The JSON Schemas of the responses about the cluster and its status, for the OpenAPI document. */
 import { waitCauses } from '../../../cluster/load.ts'
+import { slowCauses } from '../../../cluster/membership/speed-messages.ts'
 import {
   healingChanges,
   healingStates,
@@ -195,6 +196,7 @@ const load = named(
         ...rates,
         slowRequests: integer,
         periodMs: integer,
+        slowCause: { enum: slowCauses },
         slowDiskShare: number,
         nodeThreadShare: number,
         shardShare: number,

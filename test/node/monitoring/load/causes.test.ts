@@ -93,3 +93,23 @@ test('Causes: waits that are about as frequent are all named, and a rare one is 
   const [cause] = causesWith({ slowRequests: 5000 }, { slowRequests })
   assert.match(cause!.message, /waited for the replica a or the replica b\.$/)
 })
+
+test('Causes: a node that has declared itself slow is named, in one cause with the figures of that resource', () => {
+  const messagesWith = (db2: Partial<NodeLoad>): string[] => causesWith(db2).map(({ message }) => message)
+  assert.deepEqual(messagesWith({ slowCause: 'network', slowRequests: 5000 }), [
+    'Slow network: the network of db2 is much slower than that of the other nodes.',
+  ])
+  assert.deepEqual(messagesWith({ slowCause: 'disk', slowDiskShare: 0.7 }), [
+    'Slow disk: the disk of db2 was slow 70 % of the time. Requests avoid db2.',
+  ])
+  const nodes = [
+    { name: 'db1', ...healthy, coreWaitShare: 0.4 },
+    { name: 'db2', ...healthy, slowCause: 'cpu' as const },
+  ]
+  assert.deepEqual(
+    causesWith({}, { nodes }).map(({ message }) => message),
+    [
+      'Too little CPU: threads of db1 waited for a core 40 % of the time. The CPU of db2 is much slower than that of the other nodes.',
+    ],
+  )
+})

@@ -356,3 +356,11 @@ test('A node that returns after its eviction needs nothing, and a forgotten one 
   assert.equal(forgotten.health, 'critical')
   assert.match(forgotten.summary, /empty directory, and lose .* "sunwise cluster remove 0+aa" .* bring back deleted/)
 })
+
+test('A slow node is a warning that names its cause, and says that requests are served', () => {
+  const { health, summary, nodes } = statusOf({ db2: having('slow', 'cpu') })
+  assert.equal(health, 'warning')
+  assert.match(summary, /the CPU of db2 is much slower than .* All keys have enough replicas .* Add cores/)
+  assert.deepEqual(nodes[1]!.condition, { text: 'slow CPU', severity: 'warning' })
+  assert.match(statusOf({ db2: having('slow', 'memory') }).summary, /the memory of db2 .* Ask that node/)
+})
