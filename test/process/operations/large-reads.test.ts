@@ -79,6 +79,9 @@ for (const [kind, read] of Object.entries({ reads: readPlainly, 'transactions an
         const { status } = await server.request('PUT', `/v1/kv/default/${key}?timeout=${patient.timeoutMs}ms`, value)
         assert.ok(status < 300)
       }
+      // A single server has no replication to take a part of its plan, so it holds more data.
+      if (!isMember && read === readAtomically)
+        for (const number of range(50)) assert.equal(await client.callPatiently('SET', `other${number}`, value), 'OK')
       await read(server)
       assert.equal(await client.callPatiently('GET', keys[0]!), value)
       const [peakBytes, bytesMax] = [peakResidentBytes(server.pid), residentBytesMax(memoryMiB * 2 ** 20, { isMember })]
