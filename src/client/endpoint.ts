@@ -75,6 +75,8 @@ export class Endpoint {
   site: string | undefined = undefined
   /** Whether it belongs to another store than the client's (store-choice.ts). */
   isForeign = false
+  /** Whether it has lately been much slower than the others (stragglers.ts). */
+  isStraggling = false
   /** Whether the server keeps connections open. If so, a response that closes one means that the server is stopping. */
   keepsConnections = false
   /** Requests that the server runs concurrently on one connection. Undefined until it was asked. */

@@ -3,8 +3,9 @@
  * same survey of all endpoints finds their stores, and servers of another store get no requests
  * (store-choice.ts).
  *
- * Servers that hold the key come first, if the ring is known, then the others in rotation. Servers
- * with an open circuit follow, and silent ones (liveness.ts) come last.
+ * Servers that hold the key come first, if the ring is known, then the others in rotation, and then
+ * stragglers (stragglers.ts). Servers with an open circuit follow, and silent ones (liveness.ts)
+ * come last.
  *
  * The client's site is that of the first endpoint that has responded, in the order of the list.
  * Servers of other sites come after all its servers whose circuits are closed.
@@ -17,7 +18,7 @@
 import type { SunwiseError } from '../base/errors.ts'
 import { tryParseJson } from '../base/json.ts'
 import { ClusterLimits } from '../config.ts'
-import { performance } from '../os/real-time.ts'
+import { eventLoopIdleMs, performance } from '../os/real-time.ts'
 import { textOfBytes } from './api/key-bytes.ts'
 import type { HttpCall } from './call.ts'
 import type { Endpoint } from './endpoint.ts'
@@ -25,11 +26,13 @@ import type { Request, RequestAttempt } from './request.ts'
 import type { HttpResponse } from './response-parser.ts'
 import { identityIn, type Ring, replicasOf, ringIn, storeIdIn } from './ring-routes.ts'
 import { StoreChoice } from './store-choice.ts'
+import { StragglingServers } from './stragglers.ts'
 
 /** Usual and minimum interval between refreshes of the ring while there are requests. */
 const ringAgeMs = { usual: 10_000, least: 250 } as const
 /** Time for which the first calls wait for further endpoints to name their stores. */
 const surveyWaitMs = 250
+const detourSuffix = ' detour'
 const noReplicas: readonly string[] = []
 
 /** Sends one request. Returns undefined if it fails. With `probeMs` as its time limit, it gets a new connection. */
@@ -38,6 +41,7 @@ type Get = (endpoint: Endpoint, path: string, probeMs?: number) => Promise<HttpR
 export class LoadBalancer {
   readonly #endpoints: readonly Endpoint[]
   readonly #get: Get
+  readonly #stragglers: StragglingServers
   /** Runs when a survey of all endpoints has ended. */
   onSurveyed = (): void => {}
   #rotation: number
@@ -56,9 +60,10 @@ export class LoadBalancer {
   /** When an endpoint last responded while none had named a store. */
   #firstResponseMs = Number.POSITIVE_INFINITY
 
-  constructor(endpoints: readonly Endpoint[], get: Get) {
+  constructor(endpoints: readonly Endpoint[], get: Get, idleMs = eventLoopIdleMs) {
     this.#endpoints = endpoints
     this.#get = get
+    this.#stragglers = new StragglingServers(endpoints, idleMs)
     // Start at a random server, so that clients that start together spread out.
     this.#rotation = Math.floor(Math.random() * endpoints.length)
   }
@@ -92,6 +97,7 @@ export class LoadBalancer {
       }
     }
     request.storeLine = stores.headerLine
+    request.isAtUsualServer = false
     // A change of buckets, users or the cluster cannot move once it is sent, so it finds its server first.
     if (target === undefined && !call.isRead && !call.isRepeatable && call.key === undefined) {
       this.probeAll(startedAtMs, request.timeoutMs, nowMs)
@@ -132,7 +138,27 @@ export class LoadBalancer {
     const best = this.choose(call, undefined, nowMs, request.startedAtMs)!
     // A write follows the one before it, but a busy key must not stay at a worse server for ever.
     const followed = request.place?.earlier?.request.attempt?.endpoint ?? best
-    return followed === best || this.#rankOf(followed, call, nowMs) > this.#rankOf(best, call, nowMs) ? best : followed
+    const follows = followed !== best && this.#rankOf(followed, call, nowMs) <= this.#rankOf(best, call, nowMs)
+    // A request that avoids a straggler may still wait for it, as the leader or the origin of its key.
+    // So it says nothing about its own server, and other requests must not queue behind it.
+    const isDetour = this.#stragglers.hasAny && this.#passesStraggler(call, best)
+    if (isDetour && call.group?.endsWith(detourSuffix) === false)
+      request.call = { ...call, group: call.group + detourSuffix }
+    request.isAtUsualServer = !isDetour && !follows && request.attempts === 0
+    return follows ? followed : best
+  }
+
+  /** Whether a straggler comes before `chosen` among the replicas of the call's key. */
+  #passesStraggler(call: HttpCall, chosen: Endpoint): boolean {
+    for (const replica of this.#replicasOf(call)) {
+      if (replica === chosen.nodeId) break
+      if (this.#endpoints.some(({ isStraggling, nodeId }) => isStraggling && nodeId === replica)) return true
+    }
+    return false
+  }
+
+  #replicasOf({ key }: HttpCall): readonly string[] {
+    return key === undefined || this.#ring === undefined ? noReplicas : replicasOf(this.#ring, key)
   }
 
   /** Returns the best server that has worked since `sinceMs`, if possible one that the request has not tried. */
@@ -160,9 +186,8 @@ export class LoadBalancer {
    * tried.
    */
   choose(call: HttpCall, tried: readonly Endpoint[] | undefined, nowMs: number, beganMs = nowMs): Endpoint | undefined {
-    const { key } = call
     const all = this.#endpoints
-    const replicas = key === undefined || this.#ring === undefined ? noReplicas : replicasOf(this.#ring, key)
+    const replicas = this.#replicasOf(call)
     let best: Endpoint | undefined
     let bestRank = Number.POSITIVE_INFINITY
     const first = beganMs < this.#siteKnownAtMs ? this.#stores.firstIn(all) : this.#rotation
@@ -179,11 +204,12 @@ export class LoadBalancer {
     return best
   }
 
-  /** Orders servers by their health, and then by their tier. Lower is better, and Infinity is never chosen. */
+  /** Orders servers by their health, their tier and their speed. Lower is better, and Infinity is never chosen. */
   #rankOf(endpoint: Endpoint, call: HttpCall, nowMs: number): number {
     if (endpoint.isForeign) return Number.POSITIVE_INFINITY
-    if (endpoint.liveness.isSilent(nowMs)) return 8 + this.#tierOf(endpoint, call, nowMs)
-    return (endpoint.circuit.isOpen ? 4 : 0) + this.#tierOf(endpoint, call, nowMs)
+    const rank = 2 * this.#tierOf(endpoint, call, nowMs) + Number(endpoint.isStraggling)
+    if (endpoint.liveness.isSilent(nowMs)) return 16 + rank
+    return (endpoint.circuit.isOpen ? 8 : 0) + rank
   }
 
   /** Returns 0 in the client's site and 1 in another. Without a quorum, the tiers are 2 and 3. */
@@ -203,6 +229,7 @@ export class LoadBalancer {
    */
   advance(nowMs: number): void {
     this.#rotation++
+    this.#stragglers.review(nowMs)
     for (const endpoint of this.#endpoints) if (endpoint.circuit.claimProbe(nowMs)) void this.#probeCircuit(endpoint)
     if (this.#isFetchingRing || nowMs < this.#ringDueAtMs) return
     this.#isFetchingRing = true
@@ -213,12 +240,19 @@ export class LoadBalancer {
     })
   }
 
+  /** Call this for every attempt, before it is sent. */
+  recordStart(attempt: RequestAttempt): void {
+    if (attempt.request.isAtUsualServer) this.#stragglers.started(attempt)
+  }
+
   /** Call this for every response, also that of a probe. */
-  recordResponse({ endpoint, startedAtMs }: RequestAttempt, response: HttpResponse, nowMs: number): void {
+  recordResponse(attempt: RequestAttempt, response: HttpResponse, nowMs: number): void {
+    const { endpoint, startedAtMs, call } = attempt
     if (!this.#stores.isNamed) this.#firstResponseMs = nowMs
     const { liveness } = endpoint
     liveness.responded(nowMs)
     if (response.status >= 500) return
+    if (call.accepted.includes(response.status)) this.#stragglers.succeeded(attempt, response.body.length, nowMs)
     liveness.workedAtMs = Math.max(liveness.workedAtMs, startedAtMs)
     for (const other of this.#endpoints) other.liveness.otherWorked(startedAtMs, nowMs)
   }

@@ -50,6 +50,8 @@ export class Request {
   isUnsure = false
   /** Whether the latest attempt tells its server to refuse it without a quorum. */
   requiresQuorum = false
+  /** Whether the latest attempt is the first, and goes where it would go if no server straggled. */
+  isAtUsualServer = false
   /** The header line with which the latest attempt names the client's store, if it has several endpoints. */
   storeLine = ''
   /** The last error that a server returned, preferably one that is not a timeout. */

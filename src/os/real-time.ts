@@ -26,6 +26,9 @@ export const performance: { now(): number } = {
   now: (Object.getPrototypeOf(nodePerformance).now ?? nodePerformance.now).bind(nodePerformance),
 }
 
+/** Returns how long this thread has waited for events, or a constant if the runtime cannot tell. */
+export const eventLoopIdleMs = (): number => nodePerformance.nodeTiming?.idleTime ?? 0
+
 /** `Date.now`. The clone of a date belongs to the real class, even if `Date` is a fake. jsdom cannot clone. */
 export const dateNow: () => number = ((globalThis.structuredClone?.(new Date()).constructor ?? Date) as DateConstructor)
   .now
