@@ -126,13 +126,15 @@ export function slowCauseOf(own: SpeedSample, peers: readonly SpeedSample[]): Sl
     const known = peers.flatMap((peer) => peer[figure] ?? []).sort((a, b) => a - b)
     return known.length < peersAsked.min ? Number.POSITIVE_INFINITY : known[known.length >>> 1]!
   }
-  const isTooLong = (figure: keyof SpeedSample): boolean =>
-    (own[figure] ?? 0) > tolerated.timesPeers * medianOf(figure) + tolerated.marginMs
+  const isTooLong = (figure: keyof SpeedSample, noiseMs = 0): boolean =>
+    (own[figure] ?? 0) > tolerated.timesPeers * (medianOf(figure) + noiseMs) + tolerated.marginMs
   const isBusy = own.cpuShare > busy.timesPeers * medianOf('cpuShare') + busy.marginShare
   // A thread that runs late also sees late that a response has arrived, or a sync has ended.
   if (isTooLong('lateMs')) return isBusy ? undefined : 'cpu'
-  if (isTooLong('roundTripMs')) return isBusy ? undefined : 'network'
-  return isTooLong('syncMs') ? 'disk' : undefined
+  // If all threads run late, it is a matter of luck which node sees a short round trip or sync.
+  const noiseMs = medianOf('lateMs')
+  if (isTooLong('roundTripMs', noiseMs)) return isBusy ? undefined : 'network'
+  return isTooLong('syncMs', noiseMs) ? 'disk' : undefined
 }
 
 function least(a: number | undefined, b: number | undefined): number | undefined {
