@@ -24,7 +24,14 @@ import type { CoordinatorParts } from '../../cluster/coordinator-parts.ts'
 import { bitOf, countOf, firstPosition, hasPosition, maskOf, nodesIn } from '../../cluster/masks.ts'
 import type { Reachability } from '../../cluster/membership/reachability.ts'
 import { holdsBack } from '../../cluster/pause-guard.ts'
-import { bypassedReplicas, decideQuorum, quorumLevel, ReplicaHealth, retryDelayMs } from '../../cluster/quorum.ts'
+import {
+  bypassedReplicas,
+  decideQuorum,
+  quorumLevel,
+  ReplicaHealth,
+  retryDelayMs,
+  slowMinorityOf,
+} from '../../cluster/quorum.ts'
 import { healthOf } from '../../cluster/replica/replica-map.ts'
 import type { ReplicaPlan } from '../../cluster/replica/replica-plan.ts'
 import { newLeader } from '../../cluster/replica-waits.ts'
@@ -292,7 +299,10 @@ class LeaderRequest extends Operation {
       return substitute < 0 || hasPosition(silent, substitute) ? leader : substitute
     }
     frame.silent = silent & candidates
-    const others = candidates & ~silent
+    // A slow replica comes last, because its substitute would take over again, even one that has
+    // just failed.
+    const responsive = candidates & ~silent
+    const others = responsive & ~slowMinorityOf(candidates, this.#health) || responsive
     // This node usually asks itself last. But all nodes learn of a slow leader, so in that case
     // they all take the first candidate, and agree on the successor.
     const preferred = (hasPosition(slow, leader) ? others : others & ~self) || others
@@ -361,6 +371,8 @@ class LeaderRequest extends Operation {
     if ((isClockRefusal || isFirstTimeout) && nowMs < this.#deadlineMs) return this.#send(nowMs)
     // A busy leader is no reason to fail, or to choose another one.
     if (result.code === 'OVERLOADED' && result.outcome === 'none') return this.#wait(result, nowMs)
+    // A substitute that declines, for example because it is full, leaves the slow leader in place.
+    if (result.code === 'NOT_LEADER' && this.#asksSubstitute) return this.#send(nowMs)
     // If this node has learned a later term, it can ask that term's leader at once. Otherwise the
     // leader is just changing, so wait a moment. A replica that fails for a reason of its own, such
     // as its disk, is passed over, and the next one may depose it.
@@ -371,6 +383,12 @@ class LeaderRequest extends Operation {
       if (hasPosition(this.#silent, this.#position)) this.#failing = bitOf(this.#position)
       this.#tryAnother(nowMs)
     } else this.#fail(result)
+  }
+
+  /** Whether the latest attempt went past the leader, although it does not name that one as silent. */
+  get #asksSubstitute(): boolean {
+    const leader = leaderOf(this.#parts.replicaPlans, this.frame.partition, this.#term)
+    return leader >= 0 && leader !== this.#position && !hasPosition(this.frame.silent, leader)
   }
 
   #onResponse(result: ResponseFrame): void {
