@@ -50,6 +50,7 @@ import {
 } from './cluster/faults/fault-kinds.ts'
 import { idlePartitionKinds } from './cluster/faults/idle-partition.ts'
 import { slowDiskKinds } from './cluster/faults/slow-disks.ts'
+import { slowNodeKinds } from './cluster/faults/slow-nodes.ts'
 import { upgradeKinds } from './cluster/faults/upgrades.ts'
 import { wrongClockKinds } from './cluster/faults/wrong-clocks.ts'
 import { healingPrefix, runUnattended } from './cluster/healing/unattended-run.ts'
@@ -73,6 +74,7 @@ const knownFaults: readonly FaultKind[] = [
   ...mergeKinds,
   ...churnKinds,
   ...slowDiskKinds,
+  ...slowNodeKinds,
   ...oneNodeKinds,
   ...lastNodeKinds,
   ...siteKinds,

@@ -24,7 +24,7 @@ export class SimFile implements DiskFile {
   }
 
   syncNow(): void {
-    this.#disk.now((done) => this.sync(done))
+    this.#disk.now((done) => this.#sync(done, (finish) => finish()))
   }
 
   sizeNow(): number {
@@ -65,20 +65,21 @@ export class SimFile implements DiskFile {
   }
 
   sync(done: Done): void {
+    this.#sync(done, this.#disk.delaySync)
+  }
+
+  #sync(done: Done, delay: SimDisk['delaySync']): void {
     const { fault, crashes } = this.#begin('sync')
     if (crashes) this.#disk.dieAfter(() => {})
     if (this.#failure !== undefined) return done(this.#failure)
     const upTo = this.#disk.sequence
-    this.#disk.submit(
-      this.#node,
-      (share) => {
-        if (share < 1 || fault?.error === 'lie') return
-        if (fault === undefined) return this.#disk.makeDurable(this.#node, upTo)
-        this.#failure ??= ioError('sync', this.path, 'EIO')
-        losePages(this.#node, upTo)
-      },
-      () => done(this.#failure),
-    )
+    const effect = (share: number): void => {
+      if (share < 1 || fault?.error === 'lie') return
+      if (fault === undefined) return this.#disk.makeDurable(this.#node, upTo)
+      this.#failure ??= ioError('sync', this.path, 'EIO')
+      losePages(this.#node, upTo)
+    }
+    delay(() => this.#disk.submit(this.#node, effect, () => done(this.#failure)))
   }
 
   close(): void {

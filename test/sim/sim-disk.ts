@@ -106,6 +106,8 @@ export class SimDisk implements Disk {
   capacityBytes: number
   readonly calls: Record<DiskCallKind, number> = zeroCounts()
   readonly readTime: ReadTime | undefined
+  /** Decides when an asynchronous sync of a file happens. */
+  delaySync = (finish: () => void): void => finish()
 
   constructor(options: SimDiskOptions = {}) {
     this.#random = options.random ?? new SeededRandom('disk')

@@ -133,6 +133,9 @@ type Sums = {
   ops: number
   acked: number
   faults: Counts
+  declarations: Counts
+  /** By kind, the number of seeds in which a node declared itself slow. */
+  declaringSeeds: Counts
   settledReads: Counts
   coldReads: Counts
   simulatedSeconds: number
@@ -151,6 +154,8 @@ async function sweep(seeds: number, plan: Plan, first: number, threads: number, 
     ops: 0,
     acked: 0,
     faults: {},
+    declarations: {},
+    declaringSeeds: {},
     settledReads: {},
     coldReads: {},
     simulatedSeconds: 0,
@@ -172,6 +177,9 @@ async function sweep(seeds: number, plan: Plan, first: number, threads: number, 
     sums.acked += result.acked
     sums.simulatedSeconds += result.simulatedSeconds
     sums.faults = sumOfCounts([sums.faults, result.faults])
+    sums.declarations = sumOfCounts([sums.declarations, result.declarations])
+    const hasDeclared = Object.keys(result.declarations).length > 0
+    sums.declaringSeeds = sumOfCounts([sums.declaringSeeds, { [kind]: Number(hasDeclared) }])
     sums.settledReads = sumOfCounts([sums.settledReads, result.settledReads])
     sums.coldReads = sumOfCounts([sums.coldReads, result.coldReads])
     if (result.violations.length > 0) reported(result.seed, result.violations[0]!)

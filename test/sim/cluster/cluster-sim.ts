@@ -229,6 +229,7 @@ export class ClusterSim {
       acked: this.clients.acked,
       faults: this.faultCounts,
       evictions: this.#evictions.nodeIds.length,
+      declarations: sumOfCounts(this.nodes.map(({ declarations }) => declarations)),
       settledReads: sumOfCounts(this.nodes.map(({ settledReads }) => settledReads)),
       coldReads: sumOfCounts([oracle.counts, ...this.nodes.map(({ confirmations }) => confirmations)]),
       hash: this.#hash.hex,
@@ -256,7 +257,7 @@ export class ClusterSim {
     if (this.options.hasColdKeys) keepKeysCold(this, (at) => this.clients.readAll(at))
     this.listers.begin(this.options.listers ?? 0)
     this.watchers.begin(this.options.watchers ?? 0)
-    if (this.options.faults.length > 0) this.faults.plan()
+    this.faults.plan()
     this.runUntil(() => this.clients.finished >= this.options.operations && this.faults.isOver, 3_600_000)
     if (this.options.hasColdKeys) readColdKeys(this, (at) => this.clients.readAll(at))
     this.faults.end()
@@ -365,10 +366,10 @@ export class ClusterSim {
     return node.router
   }
 
-  /** Runs the next operation of a client after a pause. An absence may prolong that. */
+  /** Runs the next operation of a client after a pause. An absence or a slow node may prolong that. */
   think(forMs: number, operation: () => void): void {
-    const { absences } = this.faults
-    this.events.after(forMs, absences === undefined ? operation : () => absences.admit(operation))
+    const bursts = this.faults.absences ?? this.faults.slowPhases
+    this.events.after(forMs, bursts === undefined ? operation : () => bursts.admit(operation))
   }
 
   /** Returns the buckets that clients use. */
@@ -417,9 +418,10 @@ export class ClusterSim {
     return this.isOnly('oneNode') && this.topology.replicationFactor >= 3 && !isVictim
   }
 
+  /** Whether the run has no other fault, except those that excuse nothing. */
   isOnly(fault: FaultKind): boolean {
     const { faults } = this.options
-    return faults.includes(fault) && faults.every((kind) => kind === fault || kind === 'offset')
+    return faults.includes(fault) && faults.every((kind) => kind === fault || kind === 'offset' || kind === 'slowNode')
   }
 
   /** Records that a request for a majority failed. That is a violation at a node that must serve. */

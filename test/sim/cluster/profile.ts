@@ -12,6 +12,7 @@ import { withEviction } from './profiles/evicting-profile.ts'
 import { withOldHints } from './profiles/old-hints-profile.ts'
 import { withRareFaults } from './profiles/rare-faults-profile.ts'
 import { sitesPrefix, sitesProfileOf } from './profiles/sites-profile.ts'
+import { withSlowNodes } from './profiles/slow-node-profile.ts'
 import { withTools } from './profiles/tools-profile.ts'
 import { strongPrefix, strongProfileOf } from './strong/strong-profile.ts'
 import { type Feature, featureKinds } from './workload.ts'
@@ -341,7 +342,8 @@ export function profileOf(seed: string, operations: number): ClusterSimOptions {
   // These themes need their exact cluster, or take long enough.
   const isExact = [hotKey.keys, timedKeys].some((keys) => keys === profile.keys) || features.includes('lateRemovals')
   if (isExact || faults.includes('slowDisk')) return profile
-  return withRareFaults(withOldHints(withRareValues(withTools(mustServe ? profile : withEviction(profile)))))
+  const run = withRareFaults(withOldHints(withRareValues(withTools(mustServe ? profile : withEviction(profile)))))
+  return mustServe ? run : withSlowNodes(run)
 }
 
 /** Draws the run of a seed, without an eviction. */

@@ -21,6 +21,7 @@ import { SimCatalog, type SimCatalogImage } from '../sim-catalog.ts'
 import { SimClock } from '../sim-clock.ts'
 import { SimDisk, type SimDiskImage } from '../sim-disk.ts'
 import { DiskReads } from './disk-reads.ts'
+import { MachineSpeed } from './faults/machine-speed.ts'
 import type { SimNodeOptions } from './sim-node-options.ts'
 
 const diskSampleMs = 500
@@ -48,6 +49,7 @@ export abstract class SimMachine {
   readonly name: string
   readonly disk: SimDisk
   readonly reads: DiskReads
+  readonly speed: MachineSpeed
   readonly clock: SimClock
   readonly options: SimNodeOptions
   readonly random: SeededRandom
@@ -83,6 +85,7 @@ export abstract class SimMachine {
     this.random = options.random
     this.founds = options.founds
     this.reads = new DiskReads(options.events)
+    this.speed = new MachineSpeed(options.events)
     this.disk = new SimDisk({
       random: options.random.fork('disk'),
       readTime: {
@@ -131,7 +134,7 @@ export abstract class SimMachine {
 
   /** Returns the catalog for one process run. */
   protected openCatalog(): Catalog {
-    return this.#hangingWithDisk(this.#nodeCatalog())
+    return this.#waitingForDisk(this.#nodeCatalog())
   }
 
   /** Returns the catalog for one run of the node. Commits that have not ended are lost with that run. */
@@ -158,14 +161,19 @@ export abstract class SimMachine {
     }
   }
 
-  #hangingWithDisk(catalog: Catalog): Catalog {
+  #waitingForDisk(catalog: Catalog): Catalog {
+    const { starts } = this
+    const afterSync = this.speed.newSyncQueue((action) => {
+      if (this.starts === starts) this.actOnLifecycle(action)
+    })
     return {
       get: (key) => catalog.get(key),
       scan: (prefix) => catalog.scan(prefix),
       commit: (edits, done) => {
-        if (this.#hungCommits === undefined) return catalog.commit(edits, done)
-        const copies = structuredClone(edits)
-        this.#hungCommits.push(() => catalog.commit(copies, done))
+        const copies = edits.map((edit) => (edit.op === 'put' ? { ...edit, value: new Uint8Array(edit.value) } : edit))
+        const commit = (): void => catalog.commit(copies, done)
+        if (!this.isUp) return commit()
+        afterSync(() => (this.#hungCommits === undefined ? commit() : this.#hungCommits.push(commit)))
       },
     }
   }

@@ -53,6 +53,8 @@ export class SimNetwork {
   #lateUntilMs = 0
   /** Nodes that reach no other. `mend` leaves them so. */
   readonly isolated = new Set<string>()
+  /** The extra time of each message from or to a node whose network is slow. */
+  readonly nodeDelaysMs = new Map<string, number>()
   bytesUnderWay = 0
   faults: NetworkFaults = { ...noFaults }
   /** Called for each message that arrives. */
@@ -122,6 +124,8 @@ export class SimNetwork {
       clogMs +
       lateMs +
       lagMs +
+      (this.nodeDelaysMs.get(from) ?? 0) +
+      (this.nodeDelaysMs.get(to) ?? 0) +
       usualDelayMs +
       this.distanceMs(from, to) +
       this.#random.fraction() ** 4 * this.faults.delayMsMax

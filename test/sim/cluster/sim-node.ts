@@ -10,9 +10,10 @@ import { PauseMonitor } from '../../../src/base/pause-monitor.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { Router } from '../../../src/buckets/router.ts'
 import { ClusterVersion } from '../../../src/cluster/cluster-version.ts'
+import type { DeclaredState } from '../../../src/cluster/membership/slow-nodes.ts'
 import { repairPauses } from '../../../src/cluster/repair/repair.ts'
 import { LocalShards } from '../../../src/cluster/replica/local-shards.ts'
-import type { Peer, Respond } from '../../../src/cluster/replica/peer-network.ts'
+import { Channel, type Peer, type Respond } from '../../../src/cluster/replica/peer-network.ts'
 import { SharedReplicaMap } from '../../../src/cluster/replica/shared-replica-map.ts'
 import type { NodeDescription } from '../../../src/cluster/reports.ts'
 import { StoreClock } from '../../../src/cluster/time/store-clock.ts'
@@ -93,6 +94,10 @@ export class SimNode extends SimMachine {
   pausedUntilMs = 0
   /** Length of the latest pause. */
   pauseMs = 0
+  /** When the tick was due that a pause holds up. */
+  #tickDueMs: number | undefined
+  /** How often the node has declared itself slow, by cause, and how often it has `recovered` without a restart. */
+  readonly declarations: Record<string, number> = {}
   /** Number of times that the node learned that its files are old. */
   rollbacksNoticed = 0
   /** What the node has logged, in all its runs. */
@@ -140,6 +145,11 @@ export class SimNode extends SimMachine {
 
   get isPaused(): boolean {
     return this.pausedUntilMs > this.options.events.nowMs
+  }
+
+  /** What the node has declared about itself, if anything. */
+  get declared(): DeclaredState | undefined {
+    return this.#run?.lifecycle.member?.peers.slowNodes.stateOf(this.nodeId)
   }
 
   /** The lifecycle of the node, which must be up. */
@@ -238,7 +248,7 @@ export class SimNode extends SimMachine {
       }),
       spareSpace: () => spareSpaceOf([new Int32Array(thread.memory.control)]),
       isStalled: () => this.diskStall.isRaised,
-      measureSpeed: () => ({ lateMs: 0, cpuShare: 0, syncMs: undefined }),
+      measureSpeed: this.speed.measure,
       time,
       directoryId: this.directoryId,
       actor: this.actor,
@@ -347,6 +357,7 @@ export class SimNode extends SimMachine {
     const run = this.#run
     if (run === undefined) return
     this.#whenAwake(run, () => {
+      if (bytes[0] === Channel.data) this.speed.recordMessage()
       run.lifecycle.receive(from, bytes, respond)
       if (!isOfLifecycle(bytes)) this.#planIteration()
     })
@@ -403,6 +414,21 @@ export class SimNode extends SimMachine {
       this.clock.advanceTo(this.options.events.nowMs)
       for (const action of this.#whilePaused.splice(0)) action()
       this.#planIteration()
+    })
+  }
+
+  /**
+   * Like `pause`, for short pauses that follow each other closely. The node catches up on its tick
+   * and its frames at once, because the next pause could otherwise hold them up again.
+   */
+  block(forMs: number): void {
+    if (this.isPaused) return
+    const run = this.#run!
+    this.pause(forMs)
+    this.options.events.after(forMs, () => {
+      if (this.#run !== run || this.isPaused) return
+      if (this.#tickDueMs !== undefined) this.#tick(run)
+      this.#iterate(run)
     })
   }
 
@@ -501,6 +527,7 @@ export class SimNode extends SimMachine {
     this.#whilePaused.length = 0
     this.releaseDisk()
     this.pausedUntilMs = 0
+    this.#tickDueMs = undefined
     this.reads.busyUntilMs = 0
   }
 
@@ -508,16 +535,26 @@ export class SimNode extends SimMachine {
     const { events, isSteady } = this.options
     events.after(isSteady ? steadyTickMs : tickMs, () => {
       if (this.#run !== run) return
-      if (!this.isPaused) {
-        this.clock.advanceTo(this.options.events.nowMs)
-        this.#shardHost.onThread(this.#shardHost.tick)
-        this.sampleDisk()
-        this.diskLimit.publish(run.thread.memory.control, events.nowMs)
-        run.lifecycle.tick(run.pauses.tick())
-        this.#planIteration()
-      }
+      this.#tickDueMs ??= events.nowMs
+      if (!this.isPaused) this.#tick(run)
       this.#planTick(run)
     })
+  }
+
+  #tick(run: Run): void {
+    const { events } = this.options
+    const wasDeclared = this.declared !== undefined
+    this.speed.recordTick(this.#tickDueMs!)
+    this.#tickDueMs = undefined
+    this.clock.advanceTo(events.nowMs)
+    this.#shardHost.onThread(this.#shardHost.tick)
+    this.sampleDisk()
+    this.diskLimit.publish(run.thread.memory.control, events.nowMs)
+    run.lifecycle.tick(run.pauses.tick())
+    this.#planIteration()
+    if (wasDeclared === (this.declared !== undefined)) return
+    const change = this.declared ?? 'recovered'
+    this.declarations[change] = (this.declarations[change] ?? 0) + 1
   }
 
   #planIteration(): void {
@@ -529,6 +566,8 @@ export class SimNode extends SimMachine {
       this.#iterationPlanned = false
       if (this.#run === run && !this.isPaused) this.#iterate(run)
       else if (this.#run !== undefined && this.#run !== run) this.#planIteration()
+      const blockingMs = this.speed.takeBlockingMs()
+      if (blockingMs > 0 && this.isUp) this.block(blockingMs)
     })
   }
 

@@ -121,6 +121,8 @@ export type ClusterSimResult = {
   readonly acked: number
   readonly faults: Counts
   readonly evictions: number
+  /** See `SimNode.declarations`. */
+  readonly declarations: Counts
   /** Shows how often the run used each rule for reads (src/buckets/available/reads.ts). */
   readonly settledReads: Counts
   /** See `SimNode.confirmations` and `BoundsOracle.counts`. */

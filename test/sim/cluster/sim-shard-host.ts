@@ -157,6 +157,7 @@ export class SimShardHost {
       },
     )
     this.#node.diskLimit.publish(memory.control, this.#node.options.events.nowMs)
+    this.#delaySyncs(run, shard)
     let failure: SunwiseError | undefined
     let isRecovered = false
     shard.store.recover(
@@ -184,6 +185,25 @@ export class SimShardHost {
       () => shard.canAccept && !this.#node.reads.isShardBusy,
     )
     return undefined
+  }
+
+  /** Lets the syncs of a shard take their time, once it has recovered. */
+  #delaySyncs(run: Run, shard: Shard): void {
+    const { disk, speed, options } = this.#node
+    const isRunning = (): boolean => this.#threads.run() === run && run.thread.shard === shard
+    const afterSync = speed.newSyncQueue((action) =>
+      this.#node.actOnLifecycle(() => {
+        if (isRunning()) this.onThread(action)
+      }),
+    )
+    disk.delaySync = (finish) => {
+      if (!isRunning()) return finish()
+      const beganMs = options.events.nowMs
+      afterSync(() => {
+        speed.recordSync(beganMs)
+        finish()
+      })
+    }
   }
 
   couldNotOpen(failure: SunwiseError): void {

@@ -71,7 +71,7 @@ function checkMerging(sim: ClusterSim, merging: MergingWorkload): void {
   merging.readFinally()
   sim.watchers.checkFinal()
   merging.history.check(sim.isStrict, sim.clocks)
-  if (sim.options.faults.every((kind) => kind === 'busy')) merging.history.checkOneWinner()
+  if (sim.options.faults.every((kind) => kind === 'busy' || kind === 'slowNode')) merging.history.checkOneWinner()
 }
 
 /** Strong buckets need no exchanges, so it does not wait for them. */

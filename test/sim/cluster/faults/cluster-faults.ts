@@ -18,6 +18,7 @@ import type { FaultKind } from './fault-kinds.ts'
 import { IdlePartition, idlePartitionKinds } from './idle-partition.ts'
 import { endFaults, leap, networkFaults, sharedFaults } from './shared-faults.ts'
 import { endSlowReads, SlowDisks } from './slow-disks.ts'
+import { SlowPhases } from './slow-nodes.ts'
 import { Upgrades } from './upgrades.ts'
 import { WrongClocks, wrongClockKinds } from './wrong-clocks.ts'
 
@@ -40,6 +41,7 @@ export class ClusterFaults {
   badChunks: BadChunks | undefined
   wrongClocks: WrongClocks | undefined
   readonly slowDisks: SlowDisks | undefined
+  readonly slowPhases: SlowPhases | undefined
   readonly absences: Absences | undefined
   readonly #upgrades: Upgrades | undefined
   /** No fault strikes while a node starts from an old image. */
@@ -118,6 +120,7 @@ export class ClusterFaults {
     },
     churn: { strike: (sim) => overwrite(sim, sim.random.pick(sim.keys.slice(0, 2)), churn.writes) },
     slowDisk: { strike: (_, node) => this.slowDisks!.strike(node) },
+    slowNode: { strike: () => this.slowPhases!.begin(), end: () => this.slowPhases?.end() },
     upgrade: { strike: () => this.#upgrades!.strike() },
   }
 
@@ -126,6 +129,7 @@ export class ClusterFaults {
     const { faults } = sim.options
     this.#sim = sim
     this.slowDisks = faults.includes('slowDisk') ? new SlowDisks(sim) : undefined
+    this.slowPhases = faults.includes('slowNode') ? new SlowPhases(sim) : undefined
     this.absences = absenceKinds.some((kind) => faults.includes(kind)) ? new Absences(sim) : undefined
     this.#upgrades = faults.includes('upgrade') ? new Upgrades(sim) : undefined
   }
@@ -147,16 +151,20 @@ export class ClusterFaults {
       if (faults.includes(kind)) this.#strike(kind)
     // Other faults disturb most later strikes, so the first one ends before they begin.
     sim.runUntil(() => this.#idlePartition?.isOver !== false, 60_000)
+    if (faults.includes('slowNode')) this.#table.slowNode.strike(sim, sim.victim)
   }
 
   /** Lets one fault after the other strike, until `end`. */
   plan(): void {
     const sim = this.#sim
     const { events, random, options } = sim
+    // Slow nodes follow their own schedule.
+    const kinds = options.faults.filter((kind) => kind !== 'slowNode')
+    if (kinds.length === 0) return
     events.after((20 + random.fraction() * 500) / (options.faultRate ?? 1), () => {
       if (sim.isHealed) return
       checkLimits(sim)
-      if (!this.isRollingBack && this.absences?.admitsFault() !== false) this.#strike(random.pick(options.faults))
+      if (!this.isRollingBack && this.absences?.admitsFault() !== false) this.#strike(random.pick(kinds))
       this.plan()
     })
   }

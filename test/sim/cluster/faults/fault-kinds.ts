@@ -5,6 +5,7 @@ import type { absenceKinds } from './absences.ts'
 import type { ambushKinds } from './ambushes.ts'
 import type { idlePartitionKinds } from './idle-partition.ts'
 import type { slowDiskKinds } from './slow-disks.ts'
+import type { slowNodeKinds } from './slow-nodes.ts'
 import type { upgradeKinds } from './upgrades.ts'
 import type { wrongClockKinds } from './wrong-clocks.ts'
 
@@ -97,6 +98,7 @@ export type FaultKind = (
   | typeof churnKinds
   | typeof mergeKinds
   | typeof slowDiskKinds
+  | typeof slowNodeKinds
   | typeof upgradeKinds
   | typeof timeKinds
   | typeof wrongClockKinds

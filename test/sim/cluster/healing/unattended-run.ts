@@ -9,6 +9,7 @@ import assert from 'node:assert/strict'
 import { isDriver } from '../../../../src/cluster/topology/move-driver.ts'
 import { blockedMovesOf } from '../../../../src/cluster/topology/moves.ts'
 import { changeReplicationFactor } from '../../../../src/cluster/topology/transitions.ts'
+import { sumOfCounts } from '../../../support/counts.ts'
 import { lowerLimits } from '../../../support/limits.ts'
 import { spaceWaitsOf } from '../checkers/headroom.ts'
 import { HistoryViolation } from '../checkers/history.ts'
@@ -411,6 +412,7 @@ export function runUnattended(seed: string): ClusterSimResult {
     acked: sum('acked'),
     faults: run.faults.counts,
     evictions: run.evictions.length,
+    declarations: sumOfCounts(run.nodes.map(({ sim }) => sim.declarations)),
     settledReads: {},
     coldReads: {},
     hash: run.hash.hex,

@@ -7,6 +7,7 @@
 import assert from 'node:assert/strict'
 import type { MemberIntent } from '../../../../src/cluster/admin-requests.ts'
 import { isWaiting } from '../../../../src/cluster/topology/waiting-nodes.ts'
+import { sumOfCounts } from '../../../support/counts.ts'
 import { TraceHash } from '../checkers/trace-hash.ts'
 import type { ClusterSimResult } from '../cluster-sim.ts'
 import { keyOf, LifecycleCluster, type LifecycleNode, type Reply } from './lifecycle-cluster.ts'
@@ -274,6 +275,7 @@ export function runLifecycle(seed: string): ClusterSimResult {
     acked: run.acknowledged.length,
     faults: Object.fromEntries(byFault.entries().map(([fault, { length }]) => [fault, length])),
     evictions: 0,
+    declarations: sumOfCounts(run.nodes.map(({ sim }) => sim.declarations)),
     settledReads: {},
     coldReads: {},
     hash: hash.hex,
