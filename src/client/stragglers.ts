@@ -136,7 +136,7 @@ export class StragglingServers {
     const { avoidedFor, avoidedUntilMs } = this.#speedOf(endpoint)
     if (avoidedFor === undefined || nowMs >= avoidedUntilMs) return 0
     const meanMs = avoidedFor.get(endpoint)!
-    return this.#usual(endpoint, (peer) => avoidedFor.get(peer)) < meanMs / timesUsual + marginMs.load ? meanMs : 0
+    return this.#usualMs(endpoint, avoidedFor) < meanMs / timesUsual + marginMs.load ? meanMs : 0
   }
 
   #record(attempt: RequestAttempt, durationMs: number, responseBytes: number, nowMs: number): void {
@@ -164,21 +164,20 @@ export class StragglingServers {
     const { lateKey } = this.#speedOf(endpoint)
     // A hot or contended key would be slow at any server, so it counts only once in a row.
     if (call.key !== undefined && lateKey !== undefined && Buffer.compare(call.key, lateKey) === 0) return 0
-    return Math.max(0, durationMs - timesUsual * this.#usual(endpoint, (peer) => means.get(peer)) - marginMs.duration)
+    return Math.max(0, durationMs - timesUsual * this.#usualMs(endpoint, means) - marginMs.duration)
   }
 
+  /** Uses the lower median of the peers, so that a former straggler does not hide the next one. */
   #latenessLimitMs(endpoint: Endpoint): number {
-    const usualMs = this.#usual(endpoint, (peer) => {
-      const speed = this.#speedOf(peer)
-      return speed.latenessMs + this.#openLatenessMs(speed)
-    })
-    return timesUsual * usualMs + marginMs.lateness
+    const speeds = this.#peersOf(endpoint).map((peer) => this.#speedOf(peer))
+    const sorted = speeds.map((speed) => speed.latenessMs + this.#openLatenessMs(speed)).sort((a, b) => a - b)
+    return timesUsual * (sorted[(sorted.length - 1) >> 1] ?? 0) + marginMs.lateness
   }
 
-  /** Returns the upper median of a figure at the peers of a server, or Infinity if none has it. */
-  #usual(endpoint: Endpoint, figureOf: (peer: Endpoint) => number | undefined): number {
-    const figures = this.#peersOf(endpoint).flatMap((peer) => figureOf(peer) ?? [])
-    return figures.sort((a, b) => a - b)[figures.length >> 1] ?? Number.POSITIVE_INFINITY
+  /** Returns the upper median of the means at the peers of a server, or Infinity if none has one. */
+  #usualMs(endpoint: Endpoint, means: Means): number {
+    const known = this.#peersOf(endpoint).flatMap((peer) => means.get(peer) ?? [])
+    return known.sort((a, b) => a - b)[known.length >> 1] ?? Number.POSITIVE_INFINITY
   }
 
   /** Returns the other working servers of the same site. */

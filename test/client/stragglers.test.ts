@@ -162,3 +162,9 @@ test('Stragglers: a real client leaves a slow server, and keeps the order of wri
     assert.deepEqual([...new Set(applied.splice(0))], ['a', 'b', 'c'])
   }
 })
+
+test('Stragglers: a former straggler does not hide the next one', async () => {
+  const durationMs = (sent: Sent) => (sent.atMs < 1000 ? (sent.server === 1 ? 50 : 2) : stops(300, 1000)(sent))
+  const calls = since(3000, await run({ durationMs }))
+  assert.ok(calls.every(({ server }) => server !== 0))
+})
