@@ -6,6 +6,7 @@ export type Unit =
   | 'ns/op'
   | 'µs/op'
   | 'x normal p99'
+  | 'ms at p99'
   | '% of a core'
   | '% below 1 ms'
   | 'x the peak'
@@ -114,7 +115,7 @@ export type Case = {
   readonly limit?: number
   /** The highest values of metrics that the project is content with. */
   readonly metricLimits?: Metrics
-  /** A program that generates the load. Without it on the PATH, the case is skipped. */
+  /** A program that generates the load or a fault. Without it on the PATH, the case is skipped. */
   readonly program?: Program
   readonly sunwise: Start
   readonly baselines: readonly Baseline[]
@@ -127,6 +128,7 @@ export const debianPackages = {
   'redis-server': 'redis-server',
   'valkey-server': 'valkey-server',
   'redis-benchmark': 'redis-tools',
+  strace: 'strace',
 }
 
 export type Program = keyof typeof debianPackages

@@ -39,7 +39,7 @@ function packageVersion(name: string): string {
 
 export function programVersion(program: string): string {
   const { stdout, stderr } = spawnSync(program, ['--version'])
-  return /\d+\.\d+\.\d+/.exec(`${stdout}${stderr}`)?.[0] ?? 'of unknown version'
+  return /\d+(\.\d+){1,2}/.exec(`${stdout}${stderr}`)?.[0] ?? 'of unknown version'
 }
 
 /** Returns the short commit id, with `+` if src/ has uncommitted changes. */

@@ -3,6 +3,7 @@
 import type { CaseResult } from '../harness/run-case.ts'
 import { drawOverloadChart } from './overload-chart.ts'
 import { drawPartitionChart } from './partition-chart.ts'
+import { drawSlowNodeChart } from './slow-node.ts'
 import { drawWarmUpChart } from './warm-up-chart.ts'
 
 export type Chart = {
@@ -25,6 +26,12 @@ export const charts: readonly Chart[] = [
     path: 'docs/evidence/partition.svg',
     description: 'Latency and failed writes in two regions, before, during and after a network partition',
     draw: ({ timeline }) => drawPartitionChart(timeline!),
+  },
+  {
+    caseName: 'cluster-slow-node',
+    path: 'docs/evidence/slow-node.svg',
+    description: 'The p99 of Sunwise and etcd while one of three nodes is starved, pauses or has a slow disk',
+    draw: drawSlowNodeChart,
   },
   {
     caseName: 'cluster-overload',

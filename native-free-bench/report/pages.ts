@@ -8,6 +8,7 @@ import { charts } from './charts.ts'
 import type { PublishedResult } from './published.ts'
 import { type Figures, questions, type Row } from './questions.ts'
 import { readmeRows } from './readme-rows.ts'
+import { slowNodeCost } from './slow-node.ts'
 import { type Comparison, comparisonsOf, labelOf, spreadText, valueText } from './terminal.ts'
 
 /** Rounds can agree by chance, so a smaller difference never counts. */
@@ -80,7 +81,8 @@ export function questionSections(results: readonly PublishedResult[]): string {
   const paragraphs = questions.flatMap(({ question, rows }) => {
     const measured = measuredRows(rows, results)
     if (measured.length === 0) return []
-    const answer = measured.flatMap((each) => each.row.answer?.(figuresOf(each)) ?? [])
+    // A row that is repeated for each baseline may have the same answer each time.
+    const answer = [...new Set(measured.flatMap((each) => each.row.answer?.(figuresOf(each)) ?? []))]
     const cells = measured.map((each) => [
       each.row.work,
       ...cellsOf(each),
@@ -124,7 +126,10 @@ export function readmeSummary(results: readonly PublishedResult[]): string {
     `are rough: their spread was up to ${Math.round(100 * spread)} % between rounds. ` +
     'Unless a row names its shards, Sunwise has its default settings. A single server then uses every core, ' +
     'whereas fastify and Valkey use one.'
-  return `${markdownTable(['Work', 'Sunwise', 'Compared with', 'Sunwise is'], cells)}\n\n${wrapped(note)}`
+  const slowNode = results.find(({ name }) => name === 'cluster-slow-node')
+  const paragraphs = slowNode ? [note, slowNodeCost((name) => slowNode.sunwise.metrics[name]!)] : [note]
+  const table = markdownTable(['Work', 'Sunwise', 'Compared with', 'Sunwise is'], cells)
+  return [table, ...paragraphs.map(wrapped)].join('\n\n')
 }
 
 const isMicro = (result: CaseResult): boolean => microCases.some(({ name }) => name === result.name)

@@ -8,6 +8,7 @@ import { scannedKeys } from '../cases/ycsb.ts'
 import { numberText } from '../format/text.ts'
 import { overloadFactor, peakMetric, rateMetric } from '../systems/sunwise-overload.ts'
 import { roundTripMs } from '../systems/sunwise-sites.ts'
+import { slowNodeCost, slowNodeOnset } from './slow-node.ts'
 
 /** The stored result of a row's case. */
 export type Figures = {
@@ -242,9 +243,10 @@ export const questions: readonly Question[] = [
       },
       {
         caseName: 'cluster-slow-node',
-        work: 'requests while one of three nodes is slow',
-        cells: nodeFaultCells,
-        answer: ({ metric }) => `While one node was slow, it went ${p99Change(metric)}.`,
+        work: 'strongly consistent requests with one slow node, under the worst fault',
+        against: /etcd/,
+        showsEachBaseline: true,
+        answer: ({ metric }) => `${slowNodeCost(metric)} ${slowNodeOnset(metric)}`,
       },
       {
         caseName: 'sites-last-node',

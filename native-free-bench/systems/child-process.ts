@@ -14,6 +14,7 @@ type Modules = {
   micro: typeof import('./micro.ts')
   'mix-generator': typeof import('./mix-generator.ts')
   redis: typeof import('./redis.ts')
+  'slow-node': typeof import('./slow-node.ts')
   'sunwise-client': typeof import('./sunwise-client.ts')
   'sunwise-library': typeof import('./sunwise-library.ts')
   'sunwise-overload': typeof import('./sunwise-overload.ts')

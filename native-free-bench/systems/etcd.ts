@@ -34,14 +34,15 @@ function bytesField(number: number, bytes: Uint8Array): Buffer {
   return Buffer.concat([Buffer.from([(number << 3) | 2, ...varint(bytes.length)]), bytes])
 }
 
-export function startEtcd(directory: string, data: Dataset): Promise<Servers> {
+export function startEtcd(directory: string, data: Dataset): Promise<Servers & { readonly pids: readonly number[] }> {
   return Processes.start(async (processes) => {
     const members: { name: string; port: number; peerUrl: string }[] = []
     for (const name of ['m1', 'm2', 'm3']) {
       members.push({ name, port: await unusedPort(), peerUrl: `http://127.0.0.1:${await unusedPort()}` })
     }
+    const pids: number[] = []
     for (const { name, port, peerUrl } of members) {
-      processes.spawn('etcd', [
+      const { pid } = processes.spawn('etcd', [
         `--name=${name}`,
         `--data-dir=${mkdtempSync(join(directory, 'etcd-'))}`,
         `--listen-client-urls=http://127.0.0.1:${port}`,
@@ -51,11 +52,12 @@ export function startEtcd(directory: string, data: Dataset): Promise<Servers> {
         `--initial-cluster=${members.map((member) => `${member.name}=${member.peerUrl}`).join(',')}`,
         '--log-level=error',
       ])
+      pids.push(pid!)
     }
     const ports = members.map(({ port }) => port)
     for (const port of ports) await waitUntilOk(`http://127.0.0.1:${port}/health`)
     await load(ports[0]!, data)
-    return { ports, processes }
+    return { ports, pids, processes }
   })
 }
 
@@ -63,9 +65,9 @@ export function startEtcd(directory: string, data: Dataset): Promise<Servers> {
 async function load(port: number, data: Dataset): Promise<void> {
   const session = connect(`http://127.0.0.1:${port}`)
   try {
-    await closedLoop({ calls: data.count }, 64, (index) => call(session, putMethod, putRequest(data, index)))
+    await closedLoop({ calls: data.count }, 64, (index) => callEtcd(session, putMethod, putRequest(data, index)))
     for (const isSerializable of [false, true]) {
-      const response = await call(session, rangeMethod, rangeRequest(0, isSerializable))
+      const response = await callEtcd(session, rangeMethod, rangeRequest(0, isSerializable))
       if (!response.includes(data.value(0))) throw new Error('etcd did not return the value that was written')
     }
   } finally {
@@ -73,7 +75,7 @@ async function load(port: number, data: Dataset): Promise<void> {
   }
 }
 
-async function call(session: ClientHttp2Session, method: string, message: Uint8Array): Promise<Buffer> {
+export async function callEtcd(session: ClientHttp2Session, method: string, message: Uint8Array): Promise<Buffer> {
   const headers = { ':method': 'POST', ':path': method, 'content-type': 'application/grpc', te: 'trailers' }
   const response = await buffer(session.request(headers).end(message))
   if (response.length === 0) throw new Error(`etcd refused a call of ${method}`)

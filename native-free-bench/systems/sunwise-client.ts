@@ -2,7 +2,6 @@
 
 import { randomUUID } from 'node:crypto'
 import { createHistogram } from 'node:perf_hooks'
-import { setTimeout as delay } from 'node:timers/promises'
 import { connect } from '../harness/build.ts'
 import type { Measurement, System } from '../harness/case.ts'
 import { type WarmUpLimits, warmUpUntilLevel } from '../harness/warm-up.ts'
@@ -77,23 +76,6 @@ export function killedNode(options: ClusterOptions): Promise<System> {
     node.restart()
     await phase()
     await node.ready()
-  })
-}
-
-/** Pauses one node for 40 of every 50 ms, like a process on an overloaded machine. */
-export function slowNode(options: ClusterOptions): Promise<System> {
-  return withFault(options, async (node, phase) => {
-    let isOver = false
-    const load = phase().finally(() => {
-      isOver = true
-    })
-    while (!isOver) {
-      node.signal('SIGSTOP')
-      await delay(40)
-      node.signal('SIGCONT')
-      await delay(10)
-    }
-    await load
   })
 }
 

@@ -69,10 +69,6 @@ export class SunwiseNode {
     return waitUntilOk(`${this.origin}/readyz`)
   }
 
-  signal(signal: 'SIGSTOP' | 'SIGCONT'): void {
-    this.#process.kill(signal)
-  }
-
   /** Resolves when the process has ended. SIGTERM lets it stop cleanly. */
   async kill(signal: 'SIGKILL' | 'SIGTERM' = 'SIGKILL'): Promise<void> {
     if (!this.isRunning) throw new Error(`The node at ${this.origin} has already ended`)
