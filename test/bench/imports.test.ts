@@ -32,7 +32,7 @@ test('Benchmarks: folders do not import each other in circles', () => {
   assertNoCycle(ofFolders.filter(({ from, to }) => from !== to))
 })
 
-/** The parts of src/ that generate load, read counters or format results. No case measures them. */
+/** The parts of src/ that generate load, read counters and limits, or format results. No case measures them. */
 const helpers = [
   ...['base/assert', 'base/seeded-random', 'client/response-parser', 'model/slots', 'config'],
   ...[
@@ -41,6 +41,7 @@ const helpers = [
     'cli/text-table',
     'node/monitoring/metrics/metric-table',
     'engine/storage/shard-memory',
+    'threads/memory-plan',
   ],
 ].map((name) => `../src/${name}.ts`)
 
