@@ -66,7 +66,7 @@ for (const consistency of ['available', 'strong'] as const) {
 
   test(`Disks that hang at random break no guarantee of ${consistency} buckets (slow)`, (t) => {
     let seedsWithStalls = 0
-    for (const number of seeds(4)) {
+    for (const number of seeds(15)) {
       const seed = `stalled-${number}`
       const sim = new ClusterSim({
         seed,
