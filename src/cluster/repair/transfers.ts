@@ -21,7 +21,8 @@
  * remaining keys.
  *
  * Each chunk waits for the repair budget. A chunk from a congested replica (replica/congestion.ts)
- * costs many times its size, so transfers yield to the requests of clients, but never stop.
+ * costs many times its size, so transfers yield to the requests of clients, but never stop. While
+ * keys lack a copy, transfers yield much less, because a further failure could lose those keys.
  *
  * A move stops when this node lacks space (move-space.ts). No exchange takes over then, because it
  * would bring the same data.
@@ -33,10 +34,11 @@ import * as v from 'valibot'
 import { copyOf, noBytes } from '../../base/bytes.ts'
 import { Codec } from '../../base/codec.ts'
 import { bytes, type Infer, integer, list, maybe, u32 } from '../../base/shape.ts'
-import { isMovingIn } from '../../cluster/topology/moves.ts'
+import { isMovingIn, isRebuild, unsettledOf } from '../../cluster/topology/moves.ts'
 import type { PartitionState, Topology } from '../../cluster/topology/topology.ts'
 import { type Durability, Limits, RepairLimits } from '../../config.ts'
 import { compareKeys } from '../../engine/shard/key-range.ts'
+import { IngestFlag } from '../../engine/storage/partitions/ingests.ts'
 import type { Catalog, CatalogEdit, Clock, Crc32, Done, Shards } from '../../env.ts'
 import type { ResolvedBucket } from '../../model/requests.ts'
 import { partitionOfKey, shardOfPartition } from '../../model/slots.ts'
@@ -143,8 +145,10 @@ const unavailableWeight = 1 / 8
 const avoidMs = 5000
 /** The threshold of `hasCopiedMuch`, unless the repair rate allows fewer bytes per second. */
 const muchBytes = 8 * 1024 * 1024
-/** Congestion divides the rate by this factor. One chunk adds a pause of at most `secondsMax`. */
-const slowdown = { factor: 16, secondsMax: 0.25 }
+/** Congestion divides the rate by one of these factors. One chunk adds a pause of at most `secondsMax`. */
+const slowdown = { factor: 16, factorInRebuild: 2, secondsMax: 0.25 }
+/** A chunk of a rebuild may have `scale` times the usual size, but at most `secondsMax` of the repair rate. */
+const largeChunk = { scale: 4, secondsMax: 0.1 }
 const saveIntervalMs = 1000
 const beginning: TransferCursor = { bucketId: 0, after: undefined }
 
@@ -156,6 +160,8 @@ export class Transfers {
   readonly #stored: Map<number, StoredTransfer>
   /** The replica that last left a request without a response. */
   #avoided = { node: '', untilMs: 0 }
+  /** The partitions that move or are planned to, on any node. */
+  #unsettled: readonly PartitionState[] = []
   #bytesInEpoch = 0
   #streams = 0
   /**
@@ -181,10 +187,11 @@ export class Transfers {
   }
 
   /** Adopts a new topology: starts to fill new partitions, and cancels obsolete transfers. */
-  adopt({ partitions }: Topology): void {
+  adopt(topology: Topology): void {
     const { self } = this.#options
     this.#bytesInEpoch = 0
-    for (const [partition, state] of partitions.entries()) {
+    this.#unsettled = unsettledOf(topology)
+    for (const [partition, state] of topology.partitions.entries()) {
       const { stage, since } = state
       if (this.#transfers.get(partition)?.since === since) continue
       if (this.#transfers.delete(partition)) this.#isChanged = true
@@ -351,14 +358,18 @@ export class Transfers {
   }
 
   #request(stream: Stream, from: string, cursor: TransferCursor): void {
-    const { replicas, clock, budget, crc32 } = this.#options
+    const { replicas, clock, crc32 } = this.#options
     const { bucketId, after } = cursor
     const transfer = stream.transfers[stream.at]!
-    const transfers = [transfer, ...this.#followersOf(stream, from, cursor)]
+    const scale = this.#chunkScale()
+    // The rest of a partition would often leave most of a large chunk empty.
+    const mayShare = after === undefined || scale > 1
+    const transfers = [transfer, ...(mayShare ? this.#followersOf(stream, from, bucketId) : [])]
     const partitions = transfers.map(({ partition }) => partition)
-    const size = { withValues: true, limit: keysPerChunk, bytesMax: RepairLimits.transferChunkBytesMax }
+    const size = { withValues: true, limit: scale * keysPerChunk, bytesMax: scale * RepairLimits.transferChunkBytesMax }
     replicas.of(from).page({ partitions, bucketId, prefix: noBytes, after, ...size }, this.#call, (error, page) => {
-      const chunks = page && isProgress(after, page.end) ? chunksOf(page, partitions, crc32) : undefined
+      const chunks =
+        page && (page.covered > 1 || isProgress(after, page.end)) ? chunksOf(page, partitions, crc32) : undefined
       if (page === undefined || chunks === undefined) {
         // The source sent no response at all, as opposed to a refusal.
         const isSilent = error instanceof CallError && error.reason !== 'refused'
@@ -373,9 +384,7 @@ export class Transfers {
         stream.reached.set(each, { bucketId: bucketId + 1, after: undefined })
       if (end !== undefined) stream.reached.set(transfers[covered - 1]!, { bucketId, after: copyOf(end) })
       this.#bytesInEpoch += entries.length
-      // The source is busy with clients. Unused tokens are discarded, so that the next chunk waits.
-      if (page.isCongested)
-        budget.forfeit(Math.min((slowdown.factor - 1) * entries.length, slowdown.secondsMax * budget.bytesPerSecond))
+      if (page.isCongested) this.#yieldToClients(entries.length)
       // A new topology may have cancelled some of the transfers while the request was in flight.
       const isWanted = ({ partition }: PageChunk): boolean => transfers.includes(this.#transfers.get(partition)!)
       this.#addChunks(stream, bucketId, chunks.filter(isWanted))
@@ -383,12 +392,40 @@ export class Transfers {
   }
 
   /**
+   * Returns the factor for the size of the next chunk. On busy nodes, each request waits behind
+   * those of clients, so a rebuild would stay far below the repair rate with chunks of the usual size.
+   */
+  #chunkScale(): number {
+    const { budget } = this.#options
+    const affordable = Math.floor((largeChunk.secondsMax * budget.bytesPerSecond) / RepairLimits.transferChunkBytesMax)
+    return affordable > 1 && !budget.isSpent && this.#isCopyMissing() ? Math.min(largeChunk.scale, affordable) : 1
+  }
+
+  /** Discards tokens after a chunk from a source that is busy with clients, so that the next chunk waits. */
+  #yieldToClients(chunkBytes: number): void {
+    const { budget } = this.#options
+    const factor = this.#isCopyMissing() ? slowdown.factorInRebuild : slowdown.factor
+    budget.forfeit(Math.min((factor - 1) * chunkBytes, slowdown.secondsMax * budget.bytesPerSecond))
+  }
+
+  /**
+   * Whether this node resyncs a partition, or any node rebuilds one. The other transfers must then
+   * hurry too, because they share their budget and their waves with that work.
+   */
+  #isCopyMissing(): boolean {
+    if (this.#transfers.values().some(({ isMove }) => !isMove)) return true
+    const replicaMap = this.#options.replicaMap()
+    const isAlive = (node: string): boolean => replicaMap.isAlive(node)
+    return this.#unsettled.some((state) => isRebuild(state, isAlive, (node) => replicaMap.siteOf(node)))
+  }
+
+  /**
    * Returns the later transfers of a stream that can share the current request, because they are at
    * the beginning of the same bucket. A transfer that has failed shares no request, because a
    * damaged partition would make the others fail too.
    */
-  #followersOf({ transfers, at, reached }: Stream, from: string, { bucketId, after }: TransferCursor): Transfer[] {
-    if (after !== undefined || transfers[at]!.failures > 0) return []
+  #followersOf({ transfers, at, reached }: Stream, from: string, bucketId: number): Transfer[] {
+    if (transfers[at]!.failures > 0) return []
     return transfers.slice(at + 1).filter((transfer) => {
       const { partition, failures } = transfer
       const cursor = reached.get(transfer) ?? transfer.cursor!
@@ -446,7 +483,8 @@ export class Transfers {
     // A new table makes the shard reset its watchers. The flag spares them that in a move, because
     // no client reads these partitions here yet.
     const areMoves = stream.transfers.every(({ isMove }) => isMove)
-    stream.ingest.commit('ingest', Uint8Array.of(Number(areMoves)), (error) => {
+    const flags = (areMoves ? IngestFlag.move : 0) | (this.#isCopyMissing() ? IngestFlag.urgent : 0)
+    stream.ingest.commit('ingest', Uint8Array.of(flags), (error) => {
       if (error === undefined) this.#merge(stream)
       else if (areMoves && ['DISK_FULL', 'STORE_FULL'].includes(error.code)) this.#waitForSpace(stream)
       else if (error.code === 'UNPROCESSABLE' && stream.reached.size > 1) this.#split(stream)

@@ -129,6 +129,19 @@ export function receiversOf({ stage, old, new: added }: PartitionState): readonl
   return stage === 'stable' || canRollBack(stage) ? added.filter((nodeId) => !old.includes(nodeId)) : []
 }
 
+/**
+ * Whether a planned or running move is a **rebuild**, which gives a partition a copy that it lacks.
+ * A move from A, B and C to A, B and D is one if C is down, and so is a move from only A and B. The
+ * first copies in a new site do not count, because the other sites have all of theirs.
+ */
+export function isRebuild(partition: PartitionState, isAlive: (nodeId: string) => boolean, siteOf: SiteOf): boolean {
+  return receiversOf(partition).some((receiver) => {
+    const isInSite = (nodeId: string): boolean => siteOf(nodeId) === siteOf(receiver)
+    const old = partition.old.filter(isInSite)
+    return old.length > 0 && old.filter(isAlive).length < partition.new.filter(isInSite).length
+  })
+}
+
 /** Returns the partition with its move rolled back. */
 export function rolledBack(partition: PartitionState, epoch: number): PartitionState {
   return partition.stage === 'stable' ? partition : atStage(partition, 'stable', epoch)

@@ -52,7 +52,7 @@
  *
  *     addChunk    u32 id, u32 index, u32 bucketId, u32 checksum | chunk (storage/tables/ingest.ts)
  *                 -> u8 1 if the ingest has enough for a table
- *     ingest      u32 id, u8 1 if all its transfers belong to moves
+ *     ingest      u32 id, u8 `IngestFlag`
  *                 -> empty, once the table is durable
  *     load        in place of `ingest`: u32 id, u64 time of the stamp in ms | ranges of dots
  *                 (engine/storage/bulk-entries.ts), or none if the shard must assign them

@@ -117,7 +117,7 @@ export class PartitionCompare {
         return Uint8Array.of(ingests.add(id, index, chunk, reader.view(reader.remaining)) ? 1 : 0)
       }
       case CompareVerb.ingest:
-        ingests.commit(id, reader.u8() === 1, (error) => done(error, noBytes))
+        ingests.commit(id, reader.u8(), (error) => done(error, noBytes))
         return undefined
       case CompareVerb.load: {
         const load = new BulkIngest(
@@ -126,8 +126,8 @@ export class PartitionCompare {
           decodeRanges(reader.view(reader.remaining))!,
           this.#epochMs,
         )
-        const isMove = false
-        ingests.commit(id, isMove, (error) => done(error, load.isFirst ? encodeRanges(load.ranges) : noBytes), load)
+        const flags = 0
+        ingests.commit(id, flags, (error) => done(error, load.isFirst ? encodeRanges(load.ranges) : noBytes), load)
         return undefined
       }
       case CompareVerb.unmerged:

@@ -10,10 +10,11 @@ import type { PartitionState, Stage, Topology } from '../../../src/cluster/topol
 import { Limits, RepairLimits } from '../../../src/config.ts'
 import { Calls } from '../../../src/engine/frames/calls.ts'
 import type { Handler, RequestFrame } from '../../../src/engine/frames/request-frame.ts'
-import type { ResponseFrame } from '../../../src/engine/frames/response-frame.ts'
+import { ResponseFlag, type ResponseFrame } from '../../../src/engine/frames/response-frame.ts'
 import { CompareVerb } from '../../../src/engine/shard/command.ts'
 import type { ReplicaListRequest } from '../../../src/engine/shard/list-codec.ts'
 import { decodeList } from '../../../src/engine/shard/list-codec.ts'
+import { IngestFlag } from '../../../src/engine/storage/partitions/ingests.ts'
 import { partitionOfKey } from '../../../src/model/slots.ts'
 import { nativeCrc32 as crc32 } from '../../../src/os/native-codecs.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
@@ -53,6 +54,9 @@ class Fixture {
   requested: { readonly to: string; readonly bucketId: number; readonly after: string }[] = []
   /** The keys in tables. Each table has one chunk. */
   readonly stored: string[] = []
+  readonly budget: RepairBudget
+  isCongested = false
+  hasUrgentTables = false
   refusesTables = false
   /** Whether the shard leaves one key of each table to a merge, which fails. */
   refusesMerges = false
@@ -72,6 +76,7 @@ class Fixture {
   constructor(before?: Fixture) {
     this.clock = before?.clock ?? new SimClock()
     this.catalog = before?.catalog ?? new SimCatalog()
+    this.budget = new RepairBudget(this.clock, 1e9)
     this.transfers = new Transfers({
       space: { lacking: undefined, ranOut: () => {} },
       self,
@@ -86,6 +91,7 @@ class Fixture {
       localShards: {
         touch: () => {},
         compare: (verb, of, payload, _timeoutMs, done) => {
+          if (verb === CompareVerb.ingest) this.hasUrgentTables ||= (payload.at(-1)! & IngestFlag.urgent) !== 0
           if (this.damaged !== undefined)
             return done(this.#collect(verb, of, new ByteReader(payload).u32()), new Uint8Array(0))
           if (verb === CompareVerb.ingest && this.refusesTables) done(new SunwiseError('DISK_FULL', 'full'), undefined)
@@ -112,7 +118,7 @@ class Fixture {
         holds: () => true,
       }),
       buckets: () => [bucketOf({ id: 1 as never }), bucketOf({ id: 4 as never })],
-      budget: new RepairBudget(this.clock, 1e9),
+      budget: this.budget,
       durability: 'sync',
     })
   }
@@ -164,7 +170,10 @@ class Fixture {
     const entries = new ByteWriter()
     for (const key of page) writeEntry(entries, key)
     const end = first + limit < keys.length ? Buffer.from(page.at(-1)!) : undefined
-    return pageResultOf({ covered: 1, end, entries: entries.toBytes(), checksum: 77 })
+    return pageResultOf(
+      { covered: 1, end, entries: entries.toBytes(), checksum: 77 },
+      this.isCongested ? ResponseFlag.congested : 0,
+    )
   }
 
   /** Stops the responses of a node, also to earlier requests. */
@@ -290,18 +299,18 @@ test('Transfers: a later epoch does not repeat a transfer that was continued aft
   fixture.isOnResyncList = true
   fixture.transfers.adopt(topologyAt('stable', 5))
   fixture.transfers.fill(partition, 5)
-  fixture.pass(1500, 2)
+  fixture.pass(1500, 1)
   const next = new Fixture(fixture)
   next.isOnResyncList = true
   next.transfers.adopt(topologyAt('stable', 5))
-  assert.equal(next.pass(1000).stored.length, 2976)
+  assert.equal(next.pass(1000).stored.length, 2000)
   next.isOnResyncList = false
   next.pass(100)
   next.isOnResyncList = true
   next.transfers.adopt(topologyAt('stable', 5))
-  assert.equal(next.pass(1000).stored.length, 2976)
+  assert.equal(next.pass(1000).stored.length, 2000)
   next.transfers.fill(partition, 5)
-  assert.equal(next.pass(1000).stored.length, 2976 + 4000, 'The next loss gets a whole transfer')
+  assert.equal(next.pass(1000).stored.length, 2000 + 4000, 'The next loss gets a whole transfer')
 })
 
 test('Transfers: a restart does not continue the transfer of a resync that has ended', () => {
@@ -309,7 +318,7 @@ test('Transfers: a restart does not continue the transfer of a resync that has e
   fixture.isOnResyncList = true
   fixture.transfers.adopt(topologyAt('stable', 5))
   fixture.transfers.fill(partition, 5)
-  fixture.pass(1500, 2)
+  fixture.pass(1500, 1)
   const next = new Fixture(fixture)
   next.transfers.adopt(topologyAt('stable', 5))
   assert.deepEqual(next.pass(1000).requested, [])
@@ -349,4 +358,21 @@ test('Transfers: exchanges do not fill a new replica before its transfer, but co
   assert.ok(transfers.takeOver(partition, { ...stateAt('streaming'), ...leaving }, 'n1'))
   assert.ok(!transfers.takeOver(partition, { ...stateAt('streaming'), ...leaving }, 'n0'))
   assert.ok(!transfers.takeOver(partition, { ...stateAt('cleanUp'), ...leaving }, 'n1'))
+})
+
+test('Transfers: a rebuild and a resync yield less than a join, and need fewer round trips', () => {
+  const [join, ...urgent] = ['join', 'rebuild', 'resync'].map((kind) => {
+    const fixture = new Fixture()
+    fixture.isCongested = true
+    fixture.isOnResyncList = kind === 'resync'
+    if (kind === 'rebuild') fixture.alive.delete('n2')
+    if (kind === 'resync') fixture.transfers.fill(partition, 1)
+    else fixture.transfers.adopt(topologyAt('streaming', 5))
+    const { stored, budget, requested, hasUrgentTables } = fixture.pass(2000)
+    assert.equal(stored.length, 2 * keys.length)
+    const slowdown = Math.ceil((budget.yieldedMs * budget.bytesPerSecond) / 1000 / budget.used.moves) + 1
+    return { slowdown, requests: requested.length, hasUrgentTables }
+  })
+  assert.deepEqual(join, { slowdown: 16, requests: 8, hasUrgentTables: false })
+  assert.deepEqual(urgent, Array(2).fill({ slowdown: 2, requests: 2, hasUrgentTables: true }))
 })

@@ -4,6 +4,7 @@ import { test } from 'node:test'
 import {
   beginMoves,
   blockedMovesOf,
+  isRebuild,
   type MoveProgress,
   missingOf,
   movesLeft,
@@ -109,4 +110,17 @@ test('missingOf() lists an unreachable node only if a moving partition has no ma
     [],
     'The old replica is no longer read',
   )
+})
+
+test('A move is a rebuild if its site lacks a live copy', () => {
+  // Each letter is a node. X is down, and the small letters are in a second site.
+  const siteOf = (node: string): string => (node < 'a' ? 'first' : 'second')
+  const rebuilds = ['ABX ABD', 'AB ABD', 'ABCab ABCabd']
+  const others = ['ABC ABD', 'ABX AB', 'ABC ABCabc', 'ABXabc ABXabd']
+  const found = [...rebuilds, ...others].filter((move) => {
+    const [old, added] = move.split(' ').map((nodes) => [...nodes])
+    const state = { stage: 'streaming', old: old!, new: added!, since: 1, minEpoch: 1 } as const
+    return isRebuild(state, (node) => node !== 'X', siteOf)
+  })
+  assert.deepEqual(found, rebuilds)
 })

@@ -68,6 +68,13 @@ export type IngestingStore = PartitionedStore & {
   announcePosition(): void
 }
 
+export const IngestFlag = {
+  /** All partitions are moving to this node, so no client reads them here yet. */
+  move: 1,
+  /** Keys lack a copy until the transfers have ended. */
+  urgent: 2,
+} as const
+
 type Phase = 'receiving' | 'waiting' | 'locking' | 'writing' | 'committing' | 'settling' | 'merging'
 
 type Ingest = {
@@ -80,6 +87,7 @@ type Ingest = {
   readonly dotSets: Map<number, DotSet | undefined>
   done: Done | undefined
   isMove: boolean
+  isUrgent: boolean
   load: BulkIngest | undefined
   prepared: PreparedFlush | undefined
   /** The log position and staged ordinal that must be synced and published to end the phase. */
@@ -93,7 +101,7 @@ type Ingest = {
  * debt above this value forever. Ingests therefore stop only when client writes stop too.
  */
 const debtEasy = 0.25
-const pauseMsMax = 2000
+const pauseMsMax = { usual: 2000, urgent: 250 }
 const spareIdleMs = 10_000
 
 export class Ingests {
@@ -176,6 +184,7 @@ export class Ingests {
       dotSets: new Map(),
       done: undefined,
       isMove: false,
+      isUrgent: false,
       load: undefined,
       prepared: undefined,
       syncTarget: undefined,
@@ -185,16 +194,17 @@ export class Ingests {
 
   /**
    * Stores the keys that are new to the shard. After `done` without an error they are durable.
-   * `isMove`: all partitions are moving to this node, so no client reads them here yet.
+   * `flags` are those of `IngestFlag`.
    *
    * @throws NOT_READY
    */
-  commit(id: number, isMove: boolean, done: Done, load?: BulkIngest): void {
+  commit(id: number, flags: number, done: Done, load?: BulkIngest): void {
     const ingest = this.#ingestAt(id, 'receiving')
     ingest.chunks.sort((a, b) => a.partition - b.partition || a.bucketId - b.bucketId || a.start - b.start)
     ingest.phase = 'waiting'
     ingest.done = done
-    ingest.isMove = isMove
+    ingest.isMove = (flags & IngestFlag.move) !== 0
+    ingest.isUrgent = (flags & IngestFlag.urgent) !== 0
     ingest.load = load
   }
 
@@ -275,7 +285,7 @@ export class Ingests {
     const noSpace = ingest.isMove ? budget.refusalOfMove(ingest.used) : budget.refusalOfTable()
     const refusal = log.failure ?? (this.#isCurrent(ingest) ? noSpace : interrupted())
     if (refusal !== undefined) return this.#fail(ingest, refusal)
-    const pauseMs = (pauseMsMax * (tables.debt - debtEasy)) / (1 - debtEasy)
+    const pauseMs = (pauseMsMax[ingest.isUrgent ? 'urgent' : 'usual'] * (tables.debt - debtEasy)) / (1 - debtEasy)
     if (this.#store.wantsFlush || tables.debt >= 1 || this.#nowMs < this.#writtenMs + pauseMs) return
     this.#writtenMs = this.#nowMs
     if (ingest.load === undefined) this.#write(ingest)

@@ -8,6 +8,7 @@ import { FrameKind } from '../../../../src/engine/frames/frame.ts'
 import { RequestFlag } from '../../../../src/engine/frames/request-frame.ts'
 import { CompareVerb } from '../../../../src/engine/shard/command.ts'
 import { EntryReader } from '../../../../src/engine/storage/page-entries.ts'
+import { IngestFlag } from '../../../../src/engine/storage/partitions/ingests.ts'
 import { decodeSet, encodeSet } from '../../../../src/engine/storage/portable-record.ts'
 import type { Callback } from '../../../../src/model/requests.ts'
 import { partitionOfKey } from '../../../../src/model/slots.ts'
@@ -90,9 +91,9 @@ class Fixture {
   }
 
   /** Starts the job of an ingest, but does not run it. */
-  begin(sets: Readonly<Record<string, VersionSet>>) {
+  begin(sets: Readonly<Record<string, VersionSet>>, flags = 0) {
     assert.equal(this.add(chunkOf(sets)).error, undefined)
-    return this.request(CompareVerb.ingest, [7], Uint8Array.of(0))
+    return this.request(CompareVerb.ingest, [7], Uint8Array.of(flags))
   }
 
   /** Stores keys. Returns the names of those that the table lacks. */
@@ -378,4 +379,14 @@ test('Ingests: lasting compaction debt slows tables down, and stops them only wh
   fixture.begin({ c: setOf([2, 3, 'third']) })
   fixture.work()
   assert.equal(fixture.held('c'), '')
+})
+
+test('Ingests: an urgent table pauses only briefly for compaction debt', (t) => {
+  const fixture = new Fixture()
+  t.mock.getter(fixture.node.store.tables, 'debt', () => 0.75)
+  fixture.begin({ a: setOf([2, 1, 'first']) })
+  fixture.jobs.runNext(fixture.random)
+  fixture.tick(2)
+  fixture.begin({ b: setOf([2, 2, 'second']) }, IngestFlag.urgent)
+  assert.equal(fixture.jobs.waitingCount, 1)
 })

@@ -1,4 +1,5 @@
 /** A shard that ingests ascending keys, with a model of everything that it has acknowledged. */
+
 import assert from 'node:assert/strict'
 import { ByteWriter, noBytes } from '../../../../src/base/bytes.ts'
 import type { SunwiseError } from '../../../../src/base/errors.ts'
@@ -6,6 +7,7 @@ import { SeededRandom } from '../../../../src/base/seeded-random.ts'
 import { FrameKind } from '../../../../src/engine/frames/frame.ts'
 import { RequestFlag } from '../../../../src/engine/frames/request-frame.ts'
 import { EntryReader } from '../../../../src/engine/storage/page-entries.ts'
+import { IngestFlag } from '../../../../src/engine/storage/partitions/ingests.ts'
 import { decodeSet, encodeSet } from '../../../../src/engine/storage/portable-record.ts'
 import type { Tables } from '../../../../src/engine/storage/tables/tables.ts'
 import { partitionOfKey } from '../../../../src/model/slots.ts'
@@ -130,7 +132,7 @@ export class GrowingFixture {
     const checksum = crc32(chunk.written, 0, chunk.length)
     ingests.add(1, 0, { partition: partitionOf(keys[0]!), bucketId, checksum }, chunk.written)
     const error = this.#wait(
-      send((done) => ingests.commit(1, true, (failure) => done(failure, failure ? undefined : true))),
+      send((done) => ingests.commit(1, IngestFlag.move, (failure) => done(failure, failure ? undefined : true))),
     )
     if (error !== undefined || bucketId !== 1) return error
     for (let entries = ingests.nextUnmerged(1); entries.length > 0; entries = ingests.nextUnmerged(1)) {

@@ -200,7 +200,8 @@ test('Transfers: a resync merges the tables with what the replica holds (slow)',
  * value before the transfer, and its second one from the first chunk on.
  */
 function transferMs(lagMs: readonly [number, number], hasClients = true): number {
-  const fixture = new Fixture('congestion', { ...slow, repairBytesPerSecond: 1_000_000 })
+  // With a third replica, the join would count as a rebuild.
+  const fixture = new Fixture('congestion', { ...slow, replicationFactor: 2, repairBytesPerSecond: 1_000_000 })
   const { sim, client, chunks } = fixture
   const members = sim.nodes.slice(0, 2)
   let writes = 0
