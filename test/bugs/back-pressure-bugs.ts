@@ -21,7 +21,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'lets a write pass an earlier one of its key at another level',
-    patch: patchOf('waiting-call.ts', 'if (list !== this.#only) this.index()', ''),
+    patch: patchOf('waiting-call.ts', 'if (list !== this.#latest) this.indexAll()', ''),
     test: queueTest('A write passes no earlier write of its key, whatever their levels'),
   },
   {

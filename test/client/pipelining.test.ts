@@ -3,6 +3,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import { createAuthority, issueCertificate } from '../../src/cli/node/certificate-authority.ts'
+import { initialSize } from '../../src/client/api/back-pressure/congestion-window.ts'
 import { type Client, type ConnectOptions, connect } from '../../src/client/connect.ts'
 import { rejectsWith } from '../support/errors.ts'
 import { runProcess } from '../support/test-process.ts'
@@ -156,14 +157,17 @@ test('After a lost connection, reads are sent again, and only the writes that we
   server.onRequest = () => {}
   const writes = Promise.allSettled(keysOf(300, 'w').map((key) => client.put(key, 'v', { ifMatch: '*' })))
   const reads = readAll(client, keysOf(10))
-  await arrival(server, 266)
+  await arrival(server, initialSize + 10)
   server.onRequest = (request) => request.respond()
   for (const { socket } of server.requests.slice()) socket.destroy()
   await reads
   const outcomes = (await writes).map((result) => (result.status === 'rejected' ? result.reason.outcome : 'done'))
   assert.deepEqual(outcomes, Array(300).fill('done'))
   const puts = server.requests.filter(({ method }) => method === 'PUT')
-  assert.deepEqual([puts.length, puts.filter(({ head }) => head.includes('repeat=1')).length], [300 + 256, 256])
+  assert.deepEqual(
+    [puts.length, puts.filter(({ head }) => head.includes('repeat=1')).length],
+    [300 + initialSize, initialSize],
+  )
 })
 
 test('Requests behind a response that closes the connection are sent again, in order', async () => {

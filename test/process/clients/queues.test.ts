@@ -136,10 +136,6 @@ test('Calls succeed after the application has blocked its thread for longer than
     library: held.use(await open({ dir: temporaryDirectory(), ...small })),
     member: held.use(await memberOf(servers)),
   }
-  // On two slow cores, three nodes that have not compiled their code yet need more than the default
-  // limit for these bursts, whether or not the application blocks.
-  const warming = held.use(connect({ endpoints: servers.map(({ ready }) => ready.http), ...patient }))
-  assert.deepEqual(await failuresOfBursts(warming, 'warming'), [])
   for (const [name, store] of Object.entries(stores)) {
     await t.test(name, async () => {
       const strong = store.bucket('strong')
@@ -226,4 +222,17 @@ test('A burst of writes to one key succeeds, and applies in order (slow)', async
     assert.deepEqual(new Set(replies.slice(1)), new Set(['OK', 1]))
     assert.equal(await redis.call('get', 'hot'), '999')
   }
+})
+
+test('The first burst of contended transactions succeeds at nodes that have just started (nightly)', async () => {
+  await using held = new AsyncDisposableStack()
+  const servers = await startServers(held, 3)
+  const buckets = servers.map(() => held.use(clientOf(servers)).bucket('strong'))
+  const add = (index: number) =>
+    buckets[index % 3]!.transaction(async (tx) => {
+      const key = `{records}${index % 5}`
+      tx.put(key, ((await tx.get(key))?.json<number>() ?? 0) + 1)
+    })
+  assert.deepEqual(await burst(600, add), { ok: 600 })
+  assert.equal((await buckets[0]!.get('{records}0'))?.text(), '120')
 })

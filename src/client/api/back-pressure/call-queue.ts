@@ -40,7 +40,7 @@ export interface QueueGroup {
 }
 
 export type QueueOptions = {
-  readonly initialSize: number
+  readonly burstSize: number
   /** Whether the default limit of a call includes its whole wait. */
   readonly isUrgent: boolean
   /** Undefined for a queue of reads. */
@@ -51,7 +51,7 @@ export type QueueOptions = {
 const callsPerPauseMs = 4000
 /** The interval of the checks, each of which may send a probe. */
 const checkMs = 100
-/** Without a stall, probes begin when the store has served no request of a full window for this long. */
+/** Probes begin when the store has served no request of a full window, or of a stall, for this long. */
 const stuckMs = 300
 /** The search for a probe ends after this many calls. */
 const probeCandidatesMax = 1000
@@ -93,7 +93,7 @@ export class CallQueue {
   constructor(group: QueueGroup, options: QueueOptions) {
     this.#group = group
     this.#options = options
-    this.#window = new CongestionWindow(options.initialSize)
+    this.#window = new CongestionWindow(options.burstSize)
   }
 
   /** Whether a new call must `wait` before it sends its request. */
@@ -134,7 +134,7 @@ export class CallQueue {
     if (signal?.aborted) throw abortedBy(signal)
     this.#group.reserve(bytes)
     const call = new WaitingCall(limits, subject, bytes, start, this.#progress)
-    this.#options.order?.add(call, this.#waiting)
+    this.#options.order?.add(this.#waiting)
     if (hasBegun) this.#waiting.unshift(call)
     else this.#waiting.push(call)
     if (signal !== undefined) {
@@ -166,7 +166,7 @@ export class CallQueue {
     return this.#track(request, this.#occupy(subject, cost), limitMs, failureOf)
   }
 
-  /** Like `track`, for a read in a queue of writes. Its duration says nothing about theirs. */
+  /** Like `track`, for a read in a queue of writes. Its duration does not count as their latency. */
   trackUntimed<Result>(request: Promise<Result>, subject: Subject): Promise<Result> {
     return this.#track(request, this.#occupy(subject, 1), undefined)
   }
@@ -215,6 +215,7 @@ export class CallQueue {
     if (isServed) {
       if (nowMs - flight.sentAtMs < this.#window.lateMs) this.#promptAtMs = Math.max(this.#promptAtMs, flight.sentAtMs)
       if (limitMs !== undefined) this.#window.recordResponse(flight, limitMs, nowMs)
+      else this.#window.recordThroughput(flight, Limits.timeoutMsDefault, nowMs)
     } else if (stall === undefined && (error.code === 'TIMEOUT' || error.code === 'OVERLOADED'))
       this.#window.recordOverload(flight)
     if (isServed || !isCallersFault(error)) {
@@ -264,7 +265,7 @@ export class CallQueue {
     const found = this.#stallOf(call.subject)
     const stall = found?.requests === 0 ? undefined : found
     if (stall === undefined && order?.isFirst(call) !== false) return false
-    order?.index()
+    order?.index(call)
     this.#waiting.remove(call)
     this.#held.push(call)
     stall?.held.add(call)
@@ -281,8 +282,10 @@ export class CallQueue {
 
   #isStuck(nowMs: number): boolean {
     if (!this.#window.isFull) return false
-    const sinceMs = Math.max(this.#progress.advancedAtMs, this.#sent.first!.flight.sentAtMs)
-    return this.#stalls.size > 0 || awakeClock.at(nowMs) - sinceMs >= stuckMs
+    const stuckAtMs = awakeClock.at(nowMs) - stuckMs
+    // Short stalls are common under overload, when one server is a little behind the others.
+    if (this.#stalls.values().some(({ advancedAtMs }) => advancedAtMs <= stuckAtMs)) return true
+    return Math.max(this.#progress.advancedAtMs, this.#sent.first!.flight.sentAtMs) <= stuckAtMs
   }
 
   /** Sends the newest call that needs no partition of a late request. */
@@ -294,7 +297,7 @@ export class CallQueue {
     for (let left = probeCandidatesMax; call !== undefined && left > 0; call = call.previous, left--) {
       const partition = partitionOf(call.subject)
       if (partition !== undefined && (busy.has(partition) || this.#stalls.has(partition))) continue
-      order?.index()
+      order?.indexAll()
       if (order?.isFirst(call) !== false && this.#hasEnoughTime(call, nowMs)) return this.#start(call, nowMs)
     }
   }

@@ -9,13 +9,21 @@
  * and a later one shrinks it, at most by a factor of two per round trip. LEDBAT (RFC 6817) does the
  * same for packets.
  *
+ * A window begins small, as in the slow start of TCP, because nodes that have just started on a busy
+ * machine may serve only 50 requests a second. But one fast response opens it up to its **burst
+ * size**, so a healthy store gets a burst of that size at once.
+ *
  * Sizes are counted in operations on small values.
  */
 
 const sizeMin = 8
+/** The size of a new or idle window. So few requests hardly delay each other, and show the base latency. */
+export const initialSize = 32
 const sizeMax = 4096
 /** The delay that a burst may add to other requests, unless the base latency is longer. */
 const queueingMs = 150
+/** Up to its burst size, a window allows as much work as the store serves in this share of the time limit. */
+const burstShare = 1 / 8
 /** A window that is not needed halves in this time, because the next burst may be of heavier calls. */
 const halfLifeMs = 2000
 /** A request that has waited needs at least this much time, to outlast a slow sync or a collection. */
@@ -28,30 +36,32 @@ const late = { least: 100, factor: 3 } as const
 export class Flight {
   readonly weight: number
   readonly sentAtMs: number
-  /** Whether the window was so small that the request shows the base latency. */
-  readonly isProbe: boolean
+  /** The work in flight when the request was sent, including its own. */
+  readonly used: number
+  /** The size of the window at that time. */
+  readonly size: number
 
-  constructor(weight: number, sentAtMs: number, isProbe: boolean) {
+  constructor(weight: number, sentAtMs: number, used: number, size: number) {
     this.weight = weight
     this.sentAtMs = sentAtMs
-    this.isProbe = isProbe
+    this.used = used
+    this.size = size
   }
 }
 
 export class CongestionWindow {
-  size: number
+  size = initialSize
   /** The sum of the weights of all flights. */
   used = 0
-  readonly #initialSize: number
+  readonly #burstSize: number
   /** Moving averages. They are 0 until the first response. */
   #baseMs = 0
   #latencyMs = 0
   /** When at least half of the window was last in use. */
   #neededAtMs = 0
 
-  constructor(initialSize: number) {
-    this.size = initialSize
-    this.#initialSize = initialSize
+  constructor(burstSize: number) {
+    this.#burstSize = burstSize
   }
 
   get isFull(): boolean {
@@ -67,13 +77,13 @@ export class CongestionWindow {
   occupy(cost: number, nowMs: number): Flight {
     const halvings = Math.floor((nowMs - this.#neededAtMs) / halfLifeMs)
     if (halvings > 0 && 2 * this.used < this.size) {
-      this.size = Math.max(this.#initialSize, this.size / 2 ** halvings)
+      this.size = Math.max(initialSize, this.size / 2 ** halvings)
       this.#neededAtMs = nowMs
     }
     // One large request must not block all others.
-    const weight = Math.ceil(Math.min(cost, Math.max(this.size, this.#initialSize) / 4))
+    const weight = Math.ceil(Math.min(cost, Math.max(this.size, initialSize) / 4))
     this.used += weight
-    return new Flight(weight, nowMs, this.size <= this.#initialSize)
+    return new Flight(weight, nowMs, this.used, this.size)
   }
 
   release(flight: Flight, nowMs: number): void {
@@ -82,13 +92,24 @@ export class CongestionWindow {
   }
 
   /** Learns from a request that the store has served. `limitMs` is the time limit of its call. */
-  recordResponse({ weight, sentAtMs, isProbe }: Flight, limitMs: number, nowMs: number): void {
+  recordResponse(flight: Flight, limitMs: number, nowMs: number): void {
+    const { weight, sentAtMs } = flight
     const tookMs = nowMs - sentAtMs
     this.#latencyMs = averageOf(this.#latencyMs, tookMs)
-    if (isProbe || tookMs < this.#baseMs / 2) this.#baseMs = averageOf(this.#baseMs, tookMs)
+    if (this.#showsBase(flight, tookMs, limitMs)) this.#baseMs = averageOf(this.#baseMs, tookMs)
     const gain = Math.max(-0.5, 1 - tookMs / this.#targetMs(limitMs))
     // A response to a few requests does not show that the store could serve more.
     if (gain < 0 || this.#neededAtMs > sentAtMs) this.#resize(gain * weight)
+    this.recordThroughput(flight, limitMs, nowMs)
+  }
+
+  /**
+   * Opens the window as far as a served request proves to be safe. If the store has served 10
+   * requests in 100 ms, it serves at least 60 in 600 ms.
+   */
+  recordThroughput({ used, sentAtMs }: Flight, limitMs: number, nowMs: number): void {
+    const perMs = used / Math.max(nowMs - sentAtMs, this.#latencyMs)
+    this.size = Math.max(this.size, Math.min(this.#burstSize, perMs * burstShare * limitMs))
   }
 
   /** Learns from a request that has timed out, or for which the store had no capacity. */
@@ -107,6 +128,15 @@ export class CongestionWindow {
     const fairMs = Math.max(1.5 * expectedMs, Math.min(neededMsMin, limitMs / 2))
     const wideMs = Math.min(3 * this.#latencyMs, 0.75 * laterLeftMs)
     return Math.min(0.75 * limitMs, Math.max(fairMs, wideMs))
+  }
+
+  /**
+   * Whether a request counts towards the base latency. At a slow store, even a window of the burst
+   * size causes most of the delay itself. If that raised the base, the target would follow it.
+   */
+  #showsBase({ size }: Flight, tookMs: number, limitMs: number): boolean {
+    if (size <= initialSize) return true
+    return tookMs < (size <= this.#burstSize ? Math.max(this.#baseMs, burstShare * limitMs) : this.#baseMs / 2)
   }
 
   /**

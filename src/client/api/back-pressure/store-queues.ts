@@ -21,8 +21,8 @@ export type LevelQueues = {
   readonly scans: CallQueue
 }
 
-/** Reads begin with a smaller window, because the size of their values is not known. */
-const initialSizes = { writes: 256, reads: 64 } as const
+/** Fewer reads may start at once, because the size of their values is not known. */
+const burstSizes = { writes: 256, reads: 64 } as const
 /** The memory of a waiting call without its keys and values: its promises, closures and options. */
 const callBytes = 1024
 /** Idle queues are dropped whenever this many further buckets were used. */
@@ -55,9 +55,9 @@ class BucketQueues {
   }
 
   #create(name: string): LevelQueues {
-    const ofReads = { initialSize: initialSizes.reads, isUrgent: this.#isUrgent }
+    const ofReads = { burstSize: burstSizes.reads, isUrgent: this.#isUrgent }
     const queues = {
-      writes: new CallQueue(this.#group, { ...ofReads, initialSize: initialSizes.writes, order: this.#order }),
+      writes: new CallQueue(this.#group, { ...ofReads, burstSize: burstSizes.writes, order: this.#order }),
       gets: new CallQueue(this.#group, ofReads),
       scans: new CallQueue(this.#group, ofReads),
     }

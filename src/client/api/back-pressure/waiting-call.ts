@@ -55,6 +55,8 @@ function keysOf(subject: Subject): Buffer[] {
   return keys.map((key) => Buffer.from(typeof key === 'string' || key instanceof Uint8Array ? key : ''))
 }
 
+const idsOf = (subject: Subject): string[] => keysOf(subject).map((key) => key.toString('latin1'))
+
 /** Returns the partition of a request, or undefined unless it has exactly one. */
 export function partitionOf(subject: Subject): number | undefined {
   const [first, ...others] = keysOf(subject).map((key) => partitionOfKey(key))
@@ -66,8 +68,9 @@ type Place = { previous: Place | undefined; next: Place | undefined; readonly ca
 /**
  * Keeps the waiting writes of each key in the order of their calls, over all queues of a bucket.
  *
- * Usually all writes wait in one list, which keeps that order by itself. So the keys are indexed
- * only from the moment that one write might pass another, and until no write waits.
+ * Usually all writes wait in one list, which keeps that order by itself. So a write is indexed
+ * by its keys only when another one might pass it. Under a lasting overload, an index of all
+ * waiting writes would cost the client more than its requests do.
  */
 export class KeyOrder implements Progress {
   /** The latest progress of any of these queues. */
@@ -75,47 +78,49 @@ export class KeyOrder implements Progress {
   failure: SunwiseError | undefined = undefined
   /** The number of waiting writes. */
   size = 0
-  /** The list that has all of them, as long as there is no index. */
-  #only: LinkedList<WaitingCall> | undefined = undefined
-  #byKey: Map<string, LinkedList<Place>> | undefined = undefined
+  /** The list that ends with the writes that are not indexed. They are newer than all indexed ones. */
+  #latest: LinkedList<WaitingCall> | undefined = undefined
+  readonly #byKey = new Map<string, LinkedList<Place>>()
 
   /** Call this before a write is added to `list`. */
-  add(call: WaitingCall, list: LinkedList<WaitingCall>): void {
-    if (this.size++ === 0) this.#only = list
-    if (list !== this.#only) this.index()
-    if (this.#byKey !== undefined) this.#place(call)
+  add(list: LinkedList<WaitingCall>): void {
+    this.size++
+    if (list !== this.#latest) this.indexAll()
+    this.#latest = list
   }
 
-  /** Call this before a write leaves the order of its list. */
-  index(): void {
-    if (this.#byKey !== undefined) return
-    this.#byKey = new Map()
-    for (let call = this.#only!.first; call !== undefined; call = call.next) this.#place(call)
+  /** Call this before a write passes others of its list. */
+  indexAll(): void {
+    const calls: WaitingCall[] = []
+    for (let call = this.#latest?.last; call !== undefined && call.places === undefined; call = call.previous)
+      calls.push(call)
+    for (const call of calls.reverse()) this.index(call)
   }
 
-  /** Whether no earlier write of its keys waits. Without an index, ask only for the first of the list. */
-  isFirst({ places }: WaitingCall): boolean {
-    return places?.every(({ previous }) => previous === undefined) ?? true
+  /** Whether no earlier write of its keys waits. Ask only for the first of a list, or after `indexAll`. */
+  isFirst({ places, subject }: WaitingCall): boolean {
+    if (places !== undefined) return places.every(({ previous }) => previous === undefined)
+    return this.#byKey.size === 0 || !idsOf(subject).some((key) => this.#byKey.has(key))
   }
 
   /** Removes a write that has left or failed, and resumes those that waited only for it. */
   remove({ places }: WaitingCall): void {
     for (const place of places ?? []) {
-      const writes = this.#byKey!.get(place.key)!
+      const writes = this.#byKey.get(place.key)!
       const wasFirst = place.previous === undefined
       writes.remove(place)
-      if (writes.first === undefined) this.#byKey!.delete(place.key)
+      if (writes.first === undefined) this.#byKey.delete(place.key)
       else if (wasFirst && this.isFirst(writes.first.call)) writes.first.call.resume?.()
     }
-    if (--this.size === 0) this.#byKey = undefined
+    this.size--
   }
 
-  #place(call: WaitingCall): void {
-    const keys = new Set(keysOf(call.subject).map((key) => key.toString('latin1')))
-    call.places = [...keys].map((key) => {
+  /** Call this before the first write of a list is held back. */
+  index(call: WaitingCall): void {
+    call.places ??= [...new Set(idsOf(call.subject))].map((key) => {
       const place = { previous: undefined, next: undefined, call, key }
-      if (!this.#byKey!.has(key)) this.#byKey!.set(key, new LinkedList())
-      this.#byKey!.get(key)!.push(place)
+      if (!this.#byKey.has(key)) this.#byKey.set(key, new LinkedList())
+      this.#byKey.get(key)!.push(place)
       return place
     })
   }

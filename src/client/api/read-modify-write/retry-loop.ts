@@ -70,6 +70,15 @@ export class RetryLoop<Call extends RetriedCall> implements CallOwner {
     this.turn.recordProgress()
   }
 
+  /**
+   * Call this when the store has served a request of `call`. The next one then has a whole default
+   * limit, because three reads and a commit of two seconds each do not show a store that hangs.
+   */
+  recordResponse(call: RetriedCall): void {
+    if (call.conflicts <= conflictsMin) this.recordProgress()
+    else this.turn.recordProgress()
+  }
+
   remove(call: RetriedCall): void {
     this.calls.delete(call as Call)
     if (this.calls.size === 0 && this.turn.wait !== undefined) this.turn.leave()
@@ -126,7 +135,7 @@ export class RetryLoop<Call extends RetriedCall> implements CallOwner {
   ): Promise<Result> {
     const deferred = steps.defer(limits, operations, () => {
       this.#isDeferred = false
-      this.#advancedAtMs = awakeNow()
+      this.recordProgress()
       return send()
     })
     if (deferred === undefined) return send()

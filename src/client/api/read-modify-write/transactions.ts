@@ -114,7 +114,7 @@ class TransactionRun {
   }
 
   async #send(operations: readonly OperationOrCheck[]): Promise<Committed> {
-    const { steps, turn } = this.#request
+    const { steps } = this.#request
     const call = this.#call
     const committed = await call.withoutFunctionTime(() =>
       this.#loop.inWindow(steps, call.limits, operations, () => {
@@ -126,7 +126,7 @@ class TransactionRun {
         return call.writing(() => steps.write(operations, (transport) => transport.transaction(operations, limits)))
       }),
     )
-    turn.recordProgress()
+    this.#loop.recordResponse(call)
     return committed
   }
 }

@@ -124,6 +124,7 @@ class UpdateQueue {
     const beganMs = awakeNow()
     const shareAttempts = attemptsFromNow(first)
     const found = await read(first)
+    this.loop.recordResponse(first)
     const readMs = awakeNow() - beganMs
     const isStrong = found.receipt.linearizable !== undefined
     // Only a merging bucket has neither an order nor contexts. A put there would drop concurrent changes.

@@ -1,6 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { CongestionWindow, type Flight } from '../../../../src/client/api/back-pressure/congestion-window.ts'
+import {
+  CongestionWindow,
+  type Flight,
+  initialSize,
+} from '../../../../src/client/api/back-pressure/congestion-window.ts'
 
 type Model = { perSecond: number; distanceMs: number; limitMs: number; clients?: number }
 
@@ -8,7 +12,7 @@ type Model = { perSecond: number; distanceMs: number; limitMs: number; clients?:
 function saturate({ perSecond, distanceMs, limitMs, clients = 1 }: Model) {
   const windows = Array.from({ length: clients }, () => new CongestionWindow(256))
   const flights: { window: CongestionWindow; flight: Flight; endsAtMs: number }[] = []
-  let [freeAtMs, served, slowestMs] = [0, 0, 0]
+  let [freeAtMs, served, slowestMs, slowestEverMs] = [0, 0, 0, 0]
   const fill = (window: CongestionWindow, nowMs: number): void => {
     while (!window.isFull) {
       freeAtMs = Math.max(freeAtMs, nowMs) + 1000 / perSecond
@@ -22,10 +26,11 @@ function saturate({ perSecond, distanceMs, limitMs, clients = 1 }: Model) {
     window.release(flight, endsAtMs)
     if (tookMs > limitMs) window.recordOverload(flight)
     else window.recordResponse(flight, limitMs, endsAtMs)
+    slowestEverMs = Math.max(slowestEverMs, tookMs)
     if (endsAtMs > 20_000) [served, slowestMs] = [served + 1, Math.max(slowestMs, tookMs)]
     fill(window, endsAtMs)
   }
-  return { utilization: served / 10 / perSecond, slowestMs }
+  return { utilization: served / 10 / perSecond, slowestMs, slowestEverMs }
 }
 
 for (const [name, model, slowestMsMax] of [
@@ -51,4 +56,22 @@ test('A window grows only while it is needed, and returns to its first size afte
     return Math.round(window.size)
   }
   assert.deepEqual([round(10, 0), round(64, 10), round(10, 20), round(10, 60_000)], [64, 128, 128, 64])
+})
+
+test('The first burst at a very slow store uses less than half of the time limit', () => {
+  for (const clients of [1, 3]) {
+    const { utilization, slowestEverMs } = saturate({ perSecond: 40 * clients, distanceMs: 5, limitMs: 5000, clients })
+    assert.ok(utilization > 0.95 && slowestEverMs < 2500, `${utilization} busy, up to ${slowestEverMs} ms`)
+  }
+})
+
+test('One fast response opens a new window to its burst size, but a slow one does not', () => {
+  const sizeAfter = (tookMs: number): number => {
+    const window = new CongestionWindow(256)
+    const flight = window.occupy(1, 0)
+    window.release(flight, tookMs)
+    window.recordResponse(flight, 5000, tookMs)
+    return window.size
+  }
+  assert.deepEqual([sizeAfter(2), sizeAfter(500)], [256, initialSize])
 })

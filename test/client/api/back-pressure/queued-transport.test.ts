@@ -2,11 +2,12 @@
 import assert from 'node:assert/strict'
 import { getEventListeners } from 'node:events'
 import { type TestContext, test } from 'node:test'
-import { setImmediate as nextIteration } from 'node:timers/promises'
+import { setTimeout as delay, setImmediate as nextIteration } from 'node:timers/promises'
 import { SunwiseError } from '../../../../src/base/errors.ts'
 import { SeededRandom } from '../../../../src/base/seeded-random.ts'
 import { bucketOf } from '../../../../src/client/adapters/key-space.ts'
 import { unstorageDriver } from '../../../../src/client/adapters/unstorage.ts'
+import { initialSize as firstWindow } from '../../../../src/client/api/back-pressure/congestion-window.ts'
 import { StoreQueues } from '../../../../src/client/api/back-pressure/store-queues.ts'
 import { awakeClock, type RequestLimits } from '../../../../src/client/api/back-pressure/time-limit.ts'
 import { KeyOrder } from '../../../../src/client/api/back-pressure/waiting-call.ts'
@@ -20,7 +21,6 @@ import { rejectsWith } from '../../../support/errors.ts'
 import { until } from '../../../support/wait.ts'
 import { seed } from '../../../tier.ts'
 
-const firstWindow = 256
 const response = { values: [], context: 'context', receipt: {} } as never
 const timedOut = new SunwiseError('TIMEOUT', 'The store hangs', { outcome: 'unknown' })
 const textOf = (bytes: Key | undefined): string => Buffer.from((bytes ?? '') as Uint8Array).toString()
@@ -50,6 +50,8 @@ class HeldStore {
       write: (op, key, value, request, resultOf) =>
         this.#hold(`${op} ${textOf(key)} ${textOf(value)}`.trim(), request).then(() => resultOf(response)),
       has: (key, request) => this.#hold(`has ${textOf(key)}`, request).then(() => response),
+      transaction: (operations, request) =>
+        this.#hold('transaction', request).then(() => operations.map(({ op }) => ({ op, response }))),
       // Each list has two pages of one key.
       list: (request) =>
         this.#hold('list', request).then(
@@ -203,7 +205,8 @@ test('Large values, and a burst over many buckets, have fewer requests in flight
   const large = burst(10, (key) => store.bucket().put(key, new Uint8Array(2 ** 18)))
   assert.equal(store.sent.splice(0).length, 4)
   const spread = burst(1000, (key) => store.bucket(`b${key.at(-1)}`).put(key, 'v'))
-  assert.ok(store.sent.length <= firstWindow, `${store.sent.length} in flight`)
+  // Each bucket may send four requests, however small its share is.
+  assert.ok(store.sent.length <= firstWindow + 10 * 4, `${store.sent.length} in flight`)
   await store.respondToAll()
   assert.deepEqual([await large, await spread], [{ ok: 10 }, { ok: 1000 }])
 })
@@ -405,4 +408,35 @@ test('Time in which the application blocks its thread counts only against an exp
     { ok: 300 },
     { ok: sent, 'TIMEOUT none': 300 - sent },
   ])
+})
+
+test('A short stall in a long queue indexes only the writes that it holds back', async (t) => {
+  const store = new HeldStore(t)
+  const bucket = store.bucket()
+  const indexed = t.mock.method(KeyOrder.prototype, 'index')
+  const putOther = (key: string) => bucket.put(`{other}${key}`, 'v')
+  const calls: Promise<unknown>[] = [bucket.put('{late}', 'first')]
+  await store.respond(200, 0)
+  calls.push(burst(firstWindow, putOther), bucket.put('{late}', 'second'), burst(600, putOther))
+  await store.respondTo((text) => text.includes('{other}'))
+  // The queue's check, which may send a probe, runs on a real timer.
+  await delay(120)
+  calls.push(burst(100, putOther))
+  await store.respondToAll()
+  await Promise.all(calls)
+  assert.equal(indexed.mock.callCount(), 1)
+})
+
+test('Each request of a transaction or a merge has the whole default limit', async (t) => {
+  const store = new HeldStore(t)
+  const bucket = store.bucket()
+  const transfer = () =>
+    bucket.transaction(async (tx) => {
+      for (const key of ['{a}from', '{a}to']) tx.put(key, String(await tx.get(key)))
+    })
+  const ends = [burst(1, transfer), burst(1, (key) => bucket.resolve(key, () => 'v'))]
+  await store.respond(0, 0)
+  await store.respondToAll(3000)
+  assert.deepEqual(await Promise.all(ends), [{ ok: 1 }, { ok: 1 }])
+  assert.deepEqual(store.limits, Array(5).fill(Limits.timeoutMsDefault))
 })
