@@ -64,8 +64,8 @@ class Fixture {
     assert.ok(this.sim.passUntil(isDone, 300_000), this.sim.explain())
   }
 
-  join(): void {
-    const change = { type: 'join', nodeId: this.last.nodeId, address: this.last.name } as const
+  join(weight = 1): void {
+    const change = { type: 'join', nodeId: this.last.nodeId, address: this.last.name, weight } as const
     const requested = requestChange(this.sim.nodes[0]!, (topology) => changeMembers(topology, [change]))
     this.until(() => requested.outcome !== undefined)
   }
@@ -214,7 +214,8 @@ function transferMs(lagMs: readonly [number, number], hasClients = true): number
     sim.pass(25)
   }
   for (let round = 0; round < 320; round++) pass()
-  fixture.join()
+  // With this weight, the new node gets a replica of every partition.
+  fixture.join(2)
   for (let round = 0; round < 2000 && fixture.bytesSent < dataBytes; round++) pass()
   assert.ok(fixture.bytesSent >= dataBytes, `${fixture.bytesSent} bytes were sent: ${sim.explain()}`)
   return chunks.at(-1)!.atMs - chunks[0]!.atMs
