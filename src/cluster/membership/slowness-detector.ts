@@ -31,6 +31,8 @@ export type SlownessDetectorOptions = {
 const sampleMs = 500
 /** A node that stops once a second spoils only every other sample, so they need not come in a row. */
 const windowSamples = 10
+/** The cause is the most frequent one in this many bad samples, so one late timer does not hide a slow disk. */
+const causeSamples = 7
 /** A time is too long above this multiple of the peers' time, plus the margin. */
 const tolerated = { timesPeers: 3, marginMs: 8 }
 /** Likewise, a node is busy above this share of the CPU. */
@@ -43,7 +45,8 @@ const unmeasured: SpeedSample = { lateMs: 0, cpuShare: 0, roundTripMs: undefined
 export class SlownessDetector {
   readonly #options: SlownessDetectorOptions
   readonly #verdict = new Hysteresis(windowSamples)
-  #latestCause: SlowCause | undefined
+  /** The causes of the latest bad samples, the newest first. */
+  #causes: readonly SlowCause[] = []
   #sampleAtMs = 0
   #own = unmeasured
   /** What the peers get when they ask. */
@@ -60,7 +63,7 @@ export class SlownessDetector {
 
   /** Undefined unless this node is slow. */
   get cause(): SlowCause | undefined {
-    return this.#verdict.isRaised ? this.#latestCause : undefined
+    return this.#verdict.isRaised ? mostFrequent(this.#causes) : undefined
   }
 
   /** Records how long any request to a node of this site took. The network cannot have taken longer. */
@@ -114,7 +117,7 @@ export class SlownessDetector {
     const peers = [...this.#comparison.samples.values()]
     this.#comparison = undefined
     const cause = slowCauseOf({ ...this.#own, roundTripMs: least(this.#own.roundTripMs, this.#roundTripMs) }, peers)
-    this.#latestCause = cause ?? this.#latestCause
+    if (cause !== undefined) this.#causes = [cause, ...this.#causes].slice(0, causeSamples)
     this.#verdict.sample(cause !== undefined)
   }
 }
@@ -135,6 +138,11 @@ export function slowCauseOf(own: SpeedSample, peers: readonly SpeedSample[]): Sl
   const noiseMs = medianOf('lateMs')
   if (isTooLong('roundTripMs', noiseMs)) return isBusy ? undefined : 'network'
   return isTooLong('syncMs', noiseMs) ? 'disk' : undefined
+}
+
+function mostFrequent(causes: readonly SlowCause[]): SlowCause | undefined {
+  const countOf = (cause: SlowCause): number => causes.filter((other) => other === cause).length
+  return causes.toSorted((a, b) => countOf(b) - countOf(a))[0]
 }
 
 function least(a: number | undefined, b: number | undefined): number | undefined {

@@ -26,11 +26,18 @@ test('slowCauseOf: a node is not slow if half of its peers are alike or unknown,
   assert.equal(causeOf({ lateMs: 25, syncMs: 30, cpuShare: 0.9 }), undefined)
 })
 
-/** Runs one sample for each character, where `x` is late. Returns `S` for each after which the node is slow. */
+/**
+ * Runs one sample for each character, where `x` is late and `d` has slow syncs. Returns the initial
+ * of the cause for each sample after which the node is slow.
+ */
 function verdictsOf(samples: string): { readonly verdicts: string; readonly messages: number } {
   let [index, messages, verdicts] = [0, 0, '']
   const detector: SlownessDetector = new SlownessDetector({
-    measureSpeed: () => ({ ...healthy, lateMs: samples[index] === 'x' ? 30 : 1 }),
+    measureSpeed: () => ({
+      ...healthy,
+      lateMs: samples[index] === 'x' ? 30 : 1,
+      syncMs: samples[index] === 'd' ? 50 : 2,
+    }),
     nearPeers: () => ['a', 'b'],
     send: (to) => {
       messages++
@@ -39,16 +46,22 @@ function verdictsOf(samples: string): { readonly verdicts: string; readonly mess
   })
   for (; index < samples.length; index++) {
     detector.tick(500 * index)
-    verdicts += detector.cause === 'cpu' ? 'S' : '.'
+    verdicts += detector.cause?.[0] ?? '.'
   }
   return { verdicts, messages }
 }
 
 test('SlownessDetector: a pause in each second makes a node slow, but rare pauses do not', () => {
-  assert.equal(verdictsOf('x.x.x.x...........').verdicts, '......SSSSSSSSSS..')
+  assert.equal(verdictsOf('x.x.x.x...........').verdicts, '......cccccccccc..')
   assert.equal(verdictsOf('x...x...x...x...x').verdicts, '.................')
 })
 
 test('SlownessDetector: a healthy node sends no messages', () => {
   assert.equal(verdictsOf('..........').messages, 0)
+})
+
+test('SlownessDetector: one odd sample does not change the cause, but a lasting change does', () => {
+  assert.equal(verdictsOf('dddx..ddx..').verdicts, '...dddddddd')
+  assert.equal(verdictsOf('dddddddxxxxx').verdicts, '...dddddddcc')
+  assert.equal(verdictsOf('xxxxxxx..........dddd').verdicts, '...ccccccccccccc....d')
 })
