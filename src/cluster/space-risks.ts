@@ -16,7 +16,7 @@ export function replicaBytesOf({ partitions }: Topology, reports: GatheredReport
 /** Returns a risk for each node that the data would take below its headroom (engine/storage/space/headroom.ts). */
 export function spaceRisksOf(
   topology: Topology,
-  { nodes }: ChangePlan,
+  { nodes }: Pick<ChangePlan, 'nodes'>,
   reports: GatheredReports,
 ): ReadonlyMap<string, Risk> {
   const replicaBytes = replicaBytesOf(topology, reports) ?? 0

@@ -56,7 +56,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'evicts although the disks are too small',
-    patch: { file: decision, find: '?? spaceWaitOf(topology, wanted, reports)', replace: '' },
+    patch: { file: decision, find: '?? spaceWaitOf(topology, wanted, reports, isDown)', replace: '' },
     test: decides('waits while a node lacks the disk space for its part'),
   },
   {

@@ -15,6 +15,7 @@
  *   stillReached   another member hears from it. A broken link is no dead node
  *   diskSpace      its data would take the disk space that the others need for the writes of clients
  *   memory         likewise, their memory for table filters and indexes
+ *   noReport       a member that would get data has not said how much space it has
  *
  * A member that is down while it joins does not count towards the first three. Its eviction cancels
  * the join. Ceph, CockroachDB and TiKV heal in a similar way (docs/operations/healing.md).
@@ -22,7 +23,7 @@
 
 import type { GatheredReports } from '../reports.ts'
 import { spaceRisksOf } from '../space-risks.ts'
-import { planOf, type Risk } from '../topology/change-plan.ts'
+import { type ChangePlan, planOf } from '../topology/change-plan.ts'
 import { hasMajority, readSet } from '../topology/replica-sets.ts'
 import { siteNamesOf } from '../topology/sites.ts'
 import { isRefusal, nextOf, placedMembers, type Topology, type TopologyMember } from '../topology/topology.ts'
@@ -64,6 +65,10 @@ const healingOff: EvictionWait = {
 
 const lacksDiskSpace = { reason: 'diskSpace', advice: 'Free some space, or add a node' } as const
 const lacksMemory = { reason: 'memory', advice: 'Restart that node with more --memory, or add a node' } as const
+const lacksReport = {
+  reason: 'noReport',
+  advice: 'If this lasts, check the load and the network of that node',
+} as const
 
 export function decideEvictions(topology: Topology, evidence: Evidence): EvictionDecision {
   const isDown: IsDown = (nodeId) => evidence.silences.has(nodeId)
@@ -80,7 +85,7 @@ export function decideEvictions(topology: Topology, evidence: Evidence): Evictio
     const { reports } = evidence
     const isReady = due.length > 0 && reports !== undefined
     const wait = isReady
-      ? (findLossBlocker(topology, wanted, isDown) ?? spaceWaitOf(topology, wanted, reports))
+      ? (findLossBlocker(topology, wanted, isDown) ?? spaceWaitOf(topology, wanted, reports, isDown))
       : undefined
     if (isReady && wait === undefined) changes = wanted
     outlooks.push(...found.map((outlook) => (isDue(outlook) ? { ...outlook, wait } : outlook)))
@@ -259,21 +264,31 @@ export function spaceWaitOf(
   topology: Topology,
   changes: readonly MemberChange[],
   reports: GatheredReports,
+  isDown: IsDown,
 ): EvictionWait | undefined {
   const question = `${topology.epoch} ${changes.map((change) => 'nodeId' in change && change.nodeId)}`
   const known = spaceWaits.get(reports)
   if (known?.question === question) return known.wait
-  const risksOf = (assumed: readonly MemberChange[]): ReadonlyMap<string, Risk> => {
+  const planWith = (assumed: readonly MemberChange[]): Pick<ChangePlan, 'nodes'> => {
     const plan = planOf(topology, assumed, (nodeId) => reports.has(nodeId))
-    return isRefusal(plan) ? new Map() : spaceRisksOf(topology, plan, reports)
+    return isRefusal(plan) ? { nodes: [] } : plan
   }
-  const risks = risksOf(changes)
+  const whole = planWith(changes)
+  const risks = spaceRisksOf(topology, whole, reports)
   // A new node that is too small must not hold up the eviction, if the others have enough space
   // without it. They then take its part (../topology/redirects.ts).
-  const tooSmall = topology.members.filter(({ nodeId, state }) => state === 'joining' && risks.has(nodeId))
-  const leaves = tooSmall.map(({ nodeId }): MemberChange => ({ type: 'leave', nodeId }))
-  const [risk] = (leaves.length === 0 ? risks : risksOf([...changes, ...leaves])).values()
-  const wait = risk && { ...(risk.risk === 'MEMORY' ? lacksMemory : lacksDiskSpace), why: risk.why }
+  const joining = topology.members.flatMap(({ nodeId, state }) => (state === 'joining' ? nodeId : []))
+  const leaves = joining
+    .filter((nodeId) => risks.has(nodeId))
+    .map((nodeId): MemberChange => ({ type: 'leave', nodeId }))
+  const plan = leaves.length === 0 ? whole : planWith([...changes, ...leaves])
+  const [risk] = spaceRisksOf(topology, plan, reports).values()
+  const unknown = plan.nodes.find(
+    ({ nodeId, receives }) => receives > 0 && !reports.has(nodeId) && !isDown(nodeId) && !joining.includes(nodeId),
+  )
+  const wait = risk
+    ? { ...(risk.risk === 'MEMORY' ? lacksMemory : lacksDiskSpace), why: risk.why }
+    : unknown && { ...lacksReport, why: `${unknown.nodeId} has not reported its free space` }
   spaceWaits.set(reports, { question, wait })
   return wait
 }

@@ -200,5 +200,5 @@ export class Healer {
 
 /** Whether new reports could lead to this eviction. */
 function dependsOnReports({ dueInMs, wait }: Outlook): boolean {
-  return dueInMs === 0 && [undefined, 'stillReached', 'diskSpace', 'memory'].includes(wait?.reason)
+  return dueInMs === 0 && [undefined, 'stillReached', 'diskSpace', 'memory', 'noReport'].includes(wait?.reason)
 }

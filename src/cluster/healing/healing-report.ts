@@ -14,6 +14,7 @@ export const waitReasons = [
   'stillReached',
   'diskSpace',
   'memory',
+  'noReport',
 ] as const
 export type WaitReason = (typeof waitReasons)[number]
 

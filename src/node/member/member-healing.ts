@@ -33,7 +33,7 @@ const noMajority = {
 }
 
 /** The reasons to wait that a removal does not cure: the member still runs, or its data does not fit. */
-const incurable: readonly string[] = ['stillReached', 'diskSpace', 'memory']
+const incurable: readonly string[] = ['stillReached', 'diskSpace', 'memory', 'noReport']
 
 /**
  * Returns the outlook of a member that sent no report. Undefined if the node that decides still
@@ -86,7 +86,9 @@ function foreseenWaitOf(topology: Topology, nodeId: string, reports: GatheredRep
   const isAmple = reports
     .values()
     .every(({ spare, figures }) => (spare?.bytes ?? Infinity) > (figures['dataBytes'] ?? 0))
-  return isAmple ? undefined : spaceWaitOf(topology, [{ type: 'leave', nodeId, isDown: true }], reports)
+  return isAmple
+    ? undefined
+    : spaceWaitOf(topology, [{ type: 'leave', nodeId, isDown: true }], reports, (other) => !reports.has(other))
 }
 
 /** Returns the time until a waiting node replaces a member. Undefined if none will. */

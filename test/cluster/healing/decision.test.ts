@@ -147,6 +147,13 @@ test('Eviction: waits while a node lacks the disk space for its part', () => {
   ])
 })
 
+test('Eviction: waits if the report of a node that would get data is missing', () => {
+  const topology = clusterOf(4)
+  const evidence = evidenceOf(topology, { down: { 3: overdueMs } })
+  const reports = new Map([...evidence.reports!].slice(1))
+  assert.deepEqual(verdictsOf(decideEvictions(topology, { ...evidence, reports })), ['noReport'])
+})
+
 test('Eviction: a new node ends the wait for space, even if no other has any (slow)', () => {
   const report = (nodeId: string) => (nodeId === idOf(50) ? {} : ({ spare: { bytes: 0, of: 'disk' } } as const))
   for (const size of [4, 5, 7, 11, 20]) {
