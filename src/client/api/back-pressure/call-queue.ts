@@ -16,6 +16,9 @@
  *
  * A write never passes an earlier one of its key (waiting-call.ts).
  *
+ * **Under a lasting overload, the queue sheds calls as they arrive.** If it served 20,000 of 100,000
+ * calls a second, keeping the others until their time ran out would cost more than the requests do.
+ *
  * A waiting call has no timer. One timer of the queue checks them all, and keeps the process alive.
  */
 
@@ -27,7 +30,7 @@ import { addAbortListener, removeAbortListener } from '../abort-listeners.ts'
 import { checkTimeout } from '../option-checks.ts'
 import type { CallOptions } from '../store.ts'
 import { CongestionWindow, type Flight } from './congestion-window.ts'
-import { awakeClock, limitOf, type RequestLimits } from './time-limit.ts'
+import { awakeClock, awakeNow, limitOf, type RequestLimits } from './time-limit.ts'
 import { type KeyOrder, type Progress, partitionOf, type Subject, WaitingCall } from './waiting-call.ts'
 
 /** What the queues of one store share. */
@@ -89,6 +92,10 @@ export class CallQueue {
   #checkAtMs = never
   /** No call times out before this time. */
   #deadlineMs = never
+  /** The `timeoutMs` of the latest call whose turn came too late. 0 once no call waits. */
+  #missedLimitMs = 0
+  /** Fails the shed calls at the next check, so that a caller that retries at once does not spin. */
+  #shedCalls: PromiseWithResolvers<never> | undefined = undefined
 
   constructor(group: QueueGroup, options: QueueOptions) {
     this.#group = group
@@ -132,6 +139,8 @@ export class CallQueue {
     const { timeoutMs, signal } = limits
     if (timeoutMs !== undefined) checkTimeout(timeoutMs)
     if (signal?.aborted) throw abortedBy(signal)
+    const shed = hasBegun ? undefined : this.shed(timeoutMs, signal)
+    if (shed !== undefined) return shed
     this.#group.reserve(bytes)
     const call = new WaitingCall(limits, subject, bytes, start, this.#progress)
     this.#options.order?.add(this.#waiting)
@@ -149,6 +158,28 @@ export class CallQueue {
       call.resolve = resolve
       call.reject = reject
     }) as Promise<Result>
+  }
+
+  /**
+   * Returns a promise that rejects with TIMEOUT, if calls with this limit have missed their turn,
+   * and a new one might miss it too. Otherwise the call may `wait`.
+   */
+  shed(timeoutMs: number | undefined, signal: AbortSignal | undefined): Promise<never> | undefined {
+    if (timeoutMs === undefined || !(timeoutMs >= 1 && timeoutMs <= this.#missedLimitMs) || signal?.aborted)
+      return undefined
+    // Late requests may have reasons of their own, and a probe then needs the newest calls.
+    const isServing = this.#progress.failure === undefined && awakeNow() - this.#progress.advancedAtMs < stuckMs
+    // The estimate is rough, and a queue of half the length keeps the store just as busy.
+    const waitMs = 2 * this.#window.drainMs(this.#waiting.size)
+    if (!isServing || timeoutMs - waitMs >= this.#window.neededMs(timeoutMs, timeoutMs)) return undefined
+    this.#shedCalls ??= Promise.withResolvers()
+    // Each call gets its own promise, so that a rejection which nobody handles is still reported.
+    return this.#shedCalls.promise.then()
+  }
+
+  #failShedCalls(): void {
+    this.#shedCalls?.reject(new Timeouts().of({ progress: this.#progress }))
+    this.#shedCalls = undefined
   }
 
   /**
@@ -326,7 +357,10 @@ export class CallQueue {
       if (this.#holdBack(call)) continue
       if (this.#hasEnoughTime(call, nowMs)) this.#start(call, nowMs)
       else if (window.used > 0 && this.#mayGainTime(call, nowMs)) return
-      else this.#fail(call, timeouts.of(call))
+      else {
+        this.#missedLimitMs = call.timeoutMs ?? 0
+        this.#fail(call, timeouts.of(call))
+      }
     }
     if (this.hasWaitingCalls) return
     for (const { partition, requests } of this.#stalls.values()) if (requests === 0) this.#stalls.delete(partition)
@@ -374,6 +408,8 @@ export class CallQueue {
     if (this.hasWaitingCalls) return
     clearTimeout(this.#timer)
     this.#checkAtMs = this.#deadlineMs = never
+    this.#missedLimitMs = 0
+    this.#failShedCalls()
   }
 
   /** Makes sure that `#check` runs when a call may time out, and at its usual interval. */
@@ -390,6 +426,7 @@ export class CallQueue {
   readonly #check = (): void => {
     const nowMs = performance.now()
     this.#checkAtMs = never
+    this.#failShedCalls()
     if (nowMs >= this.#deadlineMs) this.#failExpired(nowMs)
     if (this.#isStuck(nowMs)) this.#probe(nowMs)
     this.#dispatch()
@@ -412,7 +449,7 @@ export class CallQueue {
 class Timeouts {
   #latest: SunwiseError | undefined = undefined
 
-  of({ progress: { failure: cause } }: WaitingCall): SunwiseError {
+  of({ progress: { failure: cause } }: Pick<WaitingCall, 'progress'>): SunwiseError {
     if (this.#latest !== undefined && this.#latest.cause === cause) return this.#latest
     const advice = cause ? `They failed: ${cause.message}` : 'Make fewer calls at once, use batch, or raise timeoutMs'
     const message = `The call was not sent, because its time ran out behind earlier calls. ${advice}`

@@ -117,6 +117,11 @@ export class CongestionWindow {
     this.#resize(-weight / 2)
   }
 
+  /** Estimates how long the store needs to serve this many small requests, by Little's law. */
+  drainMs(requests: number): number {
+    return (requests / this.size) * this.#latencyMs
+  }
+
   /**
    * Returns how much of its time limit a call must have left to be sent. A wide margin costs
    * nothing if a later call, which has `laterLeftMs`, can take its place. Otherwise a fair chance

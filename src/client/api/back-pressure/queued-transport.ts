@@ -119,6 +119,9 @@ export class QueuedTransport implements Transport {
     if (!writes.isBlocked) {
       return writes.track(this.#transport.write(op, key, value, request, resultOf), key, cost, this.#limitOf(request))
     }
+    // A write that is shed needs no copies.
+    const shed = writes.shed(this.#limitOf(request), request.signal)
+    if (shed !== undefined) return shed
     const ownKey = ownKeyOf(key)
     const ownValue = value && pooledCopyOf(value)
     return this.#wait(writes, request, ownKey, cost, ownKey.length + valueBytes, (own) =>

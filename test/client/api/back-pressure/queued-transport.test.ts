@@ -440,3 +440,31 @@ test('Each request of a transaction or a merge has the whole default limit', asy
   assert.deepEqual(await Promise.all(ends), [{ ok: 1 }, { ok: 1 }])
   assert.deepEqual(store.limits, Array(5).fill(Limits.timeoutMsDefault))
 })
+
+test('Back-pressure: under a lasting overload, calls that would miss their turn are not queued (slow)', async (t) => {
+  const store = new HeldStore(t)
+  const bucket = store.bucket()
+  const queued = t.mock.method(store.queues, 'reserve')
+  const calls: Promise<string>[] = []
+  const put = (timeoutMs: number): Promise<string> =>
+    bucket.put(`k${calls.length}`, 'v', { timeoutMs }).then(
+      () => 'ok',
+      ({ code, outcome }: SunwiseError) => `${code} ${outcome}`,
+    )
+  /** The store serves a third of the calls. Returns how many were queued and sent. */
+  const offer = async (steps: number): Promise<[queued: number, sent: number]> => {
+    const [queuedBefore, sentBefore] = [queued.mock.callCount(), store.sent.length]
+    for (let step = 0; step < steps; step++) {
+      for (let left = 30; left > 0; left--) calls.push(put(1000))
+      await store.respond(20, 10)
+    }
+    return [queued.mock.callCount() - queuedBefore, store.sent.length - sentBefore]
+  }
+  await offer(150)
+  const [waited, sent] = await offer(100)
+  assert.ok(waited < 1500 && sent > 900, `Of 3000 calls, ${waited} have waited, and ${sent} were sent`)
+  const patient = put(60_000)
+  await store.respondToAll(20, 10)
+  assert.equal(await patient, 'ok')
+  assert.deepEqual(new Set(await Promise.all(calls)), new Set(['ok', 'TIMEOUT none']))
+})
