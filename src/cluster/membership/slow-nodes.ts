@@ -6,8 +6,10 @@
  * A node repeats its declaration to all members while it holds. A declaration expires, so neither a
  * lost message nor a restart leaves a node marked. No guarantee depends on declarations.
  */
+
+import type { SlowCause } from './member-state.ts'
 import { SlownessDetector, type SlownessDetectorOptions } from './slowness-detector.ts'
-import type { SlowCause, SpeedMessage } from './speed-messages.ts'
+import type { SpeedMessage } from './speed-messages.ts'
 
 export type SlowNodesOptions = SlownessDetectorOptions & {
   readonly self: string

@@ -14,7 +14,8 @@
  * counted as slow, that key would move to the next node, and make that one slow.
  */
 import { Hysteresis } from '../../base/hysteresis.ts'
-import type { SlowCause, SpeedMessage, SpeedSample } from './speed-messages.ts'
+import type { SlowCause } from './member-state.ts'
+import type { SpeedMessage, SpeedSample } from './speed-messages.ts'
 
 /** The figures that only the host of a node can measure. */
 export type HostSpeed = Omit<SpeedSample, 'roundTripMs'>

@@ -1,11 +1,9 @@
 /** The messages with which nodes compare their speed (slowness-detector.ts), and announce the result (slow-nodes.ts). */
+
 import * as v from 'valibot'
 import { Codec } from '../../base/codec.ts'
 import { type Infer, maybe } from '../../base/shape.ts'
-
-/** The part of a node that is slow. */
-export const slowCauses = ['cpu', 'network', 'disk'] as const
-export type SlowCause = (typeof slowCauses)[number]
+import { slowCauses } from './member-state.ts'
 
 const amount = v.pipe(v.number(), v.finite(), v.minValue(0))
 

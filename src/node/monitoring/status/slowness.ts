@@ -2,7 +2,7 @@
  * Reports a node that has declared itself slow (cluster/membership/slow-nodes.ts). The status and
  * `sunwise top` use the same words.
  */
-import type { SlowCause } from '../../../cluster/membership/speed-messages.ts'
+import type { SlowCause } from '../../../cluster/membership/member-state.ts'
 
 export const slowResources = {
   cpu: { noun: 'CPU', advice: 'Add cores, raise the CPU limit of the container, or move other programs away' },

@@ -1,6 +1,6 @@
 /** The JSON Schemas of the responses about the cluster and its status, for the OpenAPI document. */
 import { waitCauses } from '../../../cluster/load.ts'
-import { slowCauses } from '../../../cluster/membership/speed-messages.ts'
+import { slowCauses } from '../../../cluster/membership/member-state.ts'
 import {
   healingChanges,
   healingStates,

@@ -1,7 +1,7 @@
 /** One slow node must not slow down the requests that can do without it. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { slowCauses } from '../../../../src/cluster/membership/speed-messages.ts'
+import { slowCauses } from '../../../../src/cluster/membership/member-state.ts'
 import { bucketKinds, LoadedCluster, percentile, requestKinds } from './loaded-cluster.ts'
 import { slowDown } from './slow-nodes.ts'
 

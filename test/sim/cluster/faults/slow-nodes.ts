@@ -6,7 +6,7 @@
  * declaration begins or ends, because the nodes then disagree about leaders and origins.
  */
 import { SeededRandom } from '../../../../src/base/seeded-random.ts'
-import { type SlowCause, slowCauses } from '../../../../src/cluster/membership/speed-messages.ts'
+import { type SlowCause, slowCauses } from '../../../../src/cluster/membership/member-state.ts'
 import type { ClusterSim } from '../cluster-sim.ts'
 import type { SimNode } from '../sim-node.ts'
 
