@@ -299,11 +299,13 @@ function taskOf(
     (nodeId) => isOpenToAll || (kind === 'moves' ? view.receivers.has(nodeId) : nodeId === target),
   )
   const down = findings.filter((each) => awaited.some((node) => isDown(each, node)))
-  const refusing = findings.filter(
-    (each) =>
-      (refusals.includes(each.kind) || (each.kind === 'noHeadroom' && kind === 'moves')) &&
-      receivers.includes(each.node!),
+  const atReceivers = findings.filter((each) => receivers.includes(each.node!))
+  const full = atReceivers.filter((each) => refusals.includes(each.kind))
+  // A full node has no headroom either, which need not be said.
+  const nearlyFull = atReceivers.filter(
+    (each) => each.kind === 'noHeadroom' && !full.some(({ node }) => node === each.node),
   )
+  const refusing = kind === 'moves' ? [...full, ...nearlyFull] : full
   const barred = findings.filter((each) => each.kind === 'barred' && kind === 'moves')
   const causes = [...down, ...refusing, ...barred].map((finding) => problemOf(finding).message)
   const idleMs = atMs - progressMsOf(parts)
