@@ -48,10 +48,12 @@ export function largerMemoryText(memoryMiB: number, options: PlanOptions): strin
  * Returns the size of a shard thread's young generation in MiB. Only HTTP requests produce much
  * garbage. Objects still in use when the young generation is full are copied, and batches are
  * large. With 64 MiB, the throughput of batches is a third higher than with 24. Single requests
- * hardly benefit.
+ * hardly benefit. A shard with little memory uses nearly all of its share, so a larger young
+ * generation would take the process above its plan.
  */
 export function youngHeapMiB({ memoryBytes, shards }: Memory, listens: boolean): number {
-  return listens ? Math.min(64, Math.max(24, Math.round(memoryBytes / shards / 2 ** 24))) : 12
+  const shareMiB = memoryBytes / shards / 2 ** 20
+  return listens && shareMiB >= 128 ? Math.min(64, Math.max(24, Math.round(shareMiB / 16))) : 12
 }
 
 /** Returns a shard's share of the memory that ring buffers, jobs and the node thread leave free. */
