@@ -102,7 +102,7 @@ await new Command('npm run bench --')
   .option('--all', 'run all cases')
   .option('--rounds <count>', 'measured rounds per case', positiveInteger, 5)
   .option('--seconds <count>', 'another duration for the cases with sustained load', positiveInteger)
-  .option('--keys <count>', 'another number of keys for soak, large-cluster and large-node', positiveInteger)
+  .option('--keys <count>', 'another number of keys for the cases with large data', positiveInteger)
   .option('--smoke', 'use tiny sizes, only to check that the cases work')
   .addOption(
     new Option('--publish', 'update the tables and the charts of the documentation').conflicts([

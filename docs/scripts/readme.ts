@@ -18,7 +18,7 @@ import { delimiter, dirname, join } from 'node:path'
 import { PassThrough } from 'node:stream'
 import { type LimitName, limitGroups } from '../../deploy/limit-groups.ts'
 import { charts, drawChart } from '../../native-free-bench/report/charts.ts'
-import { movingDataTables } from '../../native-free-bench/report/moving-data.ts'
+import { movingDataTables, stageTable, terabyteTable } from '../../native-free-bench/report/moving-data.ts'
 import { microTable, questionSections, readmeSummary, setupTable } from '../../native-free-bench/report/pages.ts'
 import { readPublished } from '../../native-free-bench/report/published.ts'
 import { signUpText } from '../../native-free-bench/report/sign-up.ts'
@@ -799,6 +799,8 @@ export async function generatedSections(): Promise<Readonly<Record<string, strin
     container: containerTable(),
     sizing: ifRatesMeasured(benchmarks, () => sizingTable(benchmarks)),
     machines: machinesTable(benchmarks),
+    terabyte: terabyteTable(benchmarks),
+    'copy-stages': stageTable(benchmarks),
     'moving-data': movingDataTables(benchmarks),
     'sign-up': signUpText(benchmarks),
     large: largeTable(readLarge(root)),

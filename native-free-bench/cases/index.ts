@@ -18,6 +18,7 @@ import { mixCpu, mixCpuUnpipelined, mixLatency } from './mix.ts'
 import { mixFiveNodes } from './mix-five-nodes.ts'
 import { mixRates } from './mix-rates.ts'
 import { movingData } from './moving-data.ts'
+import { movingLargePartitions } from './moving-large-partitions.ts'
 import { redisCases } from './redis.ts'
 import { shardScaling } from './shard-scaling.ts'
 import { sitesCases } from './sites.ts'
@@ -40,6 +41,7 @@ export const allCases: readonly Case[] = [
     clusterKill,
     clusterSlowNode,
     movingData,
+    movingLargePartitions,
     clusterFirstSecond,
     clusterIdle,
   ],

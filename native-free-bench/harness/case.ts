@@ -12,6 +12,7 @@ export type Unit =
   | 'x the peak'
   | 'failed requests'
   | 'round trips'
+  | 'CPU s/GB'
 
 /** Secondary figures, by a name that includes the unit. */
 export type Metrics = Readonly<Record<string, number>>

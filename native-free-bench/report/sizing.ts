@@ -24,6 +24,7 @@ export const sizingInputs: readonly Pick<Row, 'caseName' | 'against'>[] = [
   { caseName: mixFiveNodes.name, against: /Sunwise/ },
   { caseName: mixLatency.name },
   { caseName: 'moving-data' },
+  { caseName: 'moving-large-partitions' },
   { caseName: 'sign-up' },
 ]
 

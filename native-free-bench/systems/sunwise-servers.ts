@@ -76,15 +76,23 @@ export class SunwiseNode {
     await once(this.#process, 'exit', { signal: AbortSignal.timeout(exitMsMax) })
   }
 
+  async nodeId(): Promise<string> {
+    return ((await (await fetch(`${this.origin}/v1/cluster`)).json()) as { nodeId: string }).nodeId
+  }
+
   /** Starts to hand over the node's data to the other members, as `sunwise cluster leave` does. */
   async leave(): Promise<void> {
-    const { nodeId } = (await (await fetch(`${this.origin}/v1/cluster`)).json()) as { nodeId: string }
-    const response = await fetch(`${this.origin}/v1/cluster/leave`, {
+    await this.changeCluster('leave', await this.nodeId())
+  }
+
+  async changeCluster(change: 'leave' | 'remove', nodeId: string): Promise<true> {
+    const response = await fetch(`${this.origin}/v1/cluster/${change}`, {
       method: 'POST',
       headers: { 'content-type': 'application/json' },
       body: JSON.stringify({ nodeIds: [nodeId] }),
     })
-    if (!response.ok) throw new Error(`The node at ${this.origin} cannot leave: ${await response.text()}`)
+    if (!response.ok) throw new Error(`The node at ${this.origin} refuses "${change}": ${await response.text()}`)
+    return true
   }
 
   /** Starts a killed node again, with the same ports and data. */
@@ -248,6 +256,11 @@ export class Cluster implements Servers {
     const [{ tuning = smallMember, flagsOf, environmentOf, program }, index] = [this.#options, this.nodes.length]
     const flags = [...addresses, ...tuning, ...(flagsOf?.(index) ?? [])]
     this.nodes.push(await SunwiseNode.start(this.processes, this.#directory, flags, environmentOf?.(index), program))
+  }
+
+  /** Removes a node that has died, as soon as the others have noticed that. */
+  async remove(nodeId: string): Promise<void> {
+    await waitUntil('the dead node is removed', () => this.nodes[0]!.changeCluster('remove', nodeId))
   }
 
   /** Resolves when all nodes serve requests and no data moves. */

@@ -34,11 +34,12 @@ test('Benchmarks: folders do not import each other in circles', () => {
 
 /** The parts of src/ that generate load, read counters and limits, or format results. No case measures them. */
 const helpers = [
-  ...['base/assert', 'base/seeded-random', 'client/response-parser', 'model/slots', 'config'],
+  ...['base/assert', 'base/bytes', 'base/seeded-random', 'client/response-parser', 'model/slots', 'config'],
   ...[
     'cli/node/peer-links',
     'cli/quantity',
     'cli/text-table',
+    'cluster/bulk/rows',
     'node/monitoring/metrics/metric-table',
     'engine/storage/shard-memory',
     'threads/memory-plan',
