@@ -240,7 +240,7 @@ export const RepairLimits = {
   /** Tables that a node receives at a time. Each waits in memory until it is written. */
   ingestsMax: 4,
   /**
-   * Size of one chunk of a transfer, unless it has only one key. A chunk fits in one frame
+   * Size of a small chunk of a transfer or a load, unless it has only one key. It fits in one frame
    * (`PeerLimits.frameBytesMax`), because joining the pieces of a longer message copies them twice.
    */
   transferChunkBytesMax: 224 * KiB,

@@ -147,8 +147,11 @@ const avoidMs = 5000
 const muchBytes = 8 * 1024 * 1024
 /** Congestion divides the rate by one of these factors. One chunk adds a pause of at most `secondsMax`. */
 const slowdown = { factor: 16, factorInRebuild: 2, secondsMax: 0.25 }
-/** A chunk of a rebuild may have `scale` times the usual size, but at most `secondsMax` of the repair rate. */
-const largeChunk = { scale: 4, secondsMax: 0.1 }
+/**
+ * A large chunk has `scale` times the size of a small one, but at most `secondsMax` of the repair rate.
+ * It follows only a chunk that took at most `afterMsMax`.
+ */
+const largeChunk = { scale: 4, secondsMax: 0.1, afterMsMax: responseTimeoutMs / 8 }
 const saveIntervalMs = 1000
 const beginning: TransferCursor = { bucketId: 0, after: undefined }
 
@@ -172,6 +175,10 @@ export class Transfers {
   #lastId = 0
   #isBeginning = false
   #isReady = false
+  /** How the latest request for a chunk went. The first chunk is small. */
+  #latest = { tookMs: Number.POSITIVE_INFINITY, isCongested: false }
+  /** The result of `#findMissingCopy` when the latest stream began. */
+  #isCopyMissing = false
   #lacksSpace = false
   #isChanged = false
   #isSaving = false
@@ -294,6 +301,7 @@ export class Transfers {
       if (transfers.length === 0) break
       for (const transfer of transfers) transfer.isUnderWay = true
       this.#streams++
+      this.#isCopyMissing = this.#findMissingCopy()
       this.#fetch({
         ingest: new ShardIngest(this.#options.localShards, ++this.#lastId, ingestTimeoutMs),
         transfers,
@@ -367,7 +375,10 @@ export class Transfers {
     const transfers = [transfer, ...(mayShare ? this.#followersOf(stream, from, bucketId) : [])]
     const partitions = transfers.map(({ partition }) => partition)
     const size = { withValues: true, limit: scale * keysPerChunk, bytesMax: scale * RepairLimits.transferChunkBytesMax }
-    replicas.of(from).page({ partitions, bucketId, prefix: noBytes, after, ...size }, this.#call, (error, page) => {
+    const request = { partitions, bucketId, prefix: noBytes, after, ...size, borrows: true }
+    const askedMs = clock.monotonicMs()
+    replicas.of(from).page(request, this.#call, (error, page) => {
+      this.#latest = { tookMs: clock.monotonicMs() - askedMs, isCongested: page?.isCongested === true }
       const chunks =
         page && (page.covered > 1 || isProgress(after, page.end)) ? chunksOf(page, partitions, crc32) : undefined
       if (page === undefined || chunks === undefined) {
@@ -392,19 +403,22 @@ export class Transfers {
   }
 
   /**
-   * Returns the factor for the size of the next chunk. On busy nodes, each request waits behind
-   * those of clients, so a rebuild would stay far below the repair rate with chunks of the usual size.
+   * Returns the factor for the size of the next chunk. Each chunk wakes four threads, so a byte costs
+   * much less in a large one. But the requests of clients wait behind it, so a congested source sends
+   * small chunks, unless keys lack a copy. So does a slow link, on which a large one could time out.
    */
   #chunkScale(): number {
     const { budget } = this.#options
     const affordable = Math.floor((largeChunk.secondsMax * budget.bytesPerSecond) / RepairLimits.transferChunkBytesMax)
-    return affordable > 1 && !budget.isSpent && this.#isCopyMissing() ? Math.min(largeChunk.scale, affordable) : 1
+    const { tookMs, isCongested } = this.#latest
+    const yields = isCongested && (budget.isSpent || !this.#isCopyMissing)
+    return yields || tookMs > largeChunk.afterMsMax ? 1 : Math.max(1, Math.min(largeChunk.scale, affordable))
   }
 
   /** Discards tokens after a chunk from a source that is busy with clients, so that the next chunk waits. */
   #yieldToClients(chunkBytes: number): void {
     const { budget } = this.#options
-    const factor = this.#isCopyMissing() ? slowdown.factorInRebuild : slowdown.factor
+    const factor = this.#isCopyMissing ? slowdown.factorInRebuild : slowdown.factor
     budget.forfeit(Math.min((factor - 1) * chunkBytes, slowdown.secondsMax * budget.bytesPerSecond))
   }
 
@@ -412,7 +426,7 @@ export class Transfers {
    * Whether this node resyncs a partition, or any node rebuilds one. The other transfers must then
    * hurry too, because they share their budget and their waves with that work.
    */
-  #isCopyMissing(): boolean {
+  #findMissingCopy(): boolean {
     if (this.#transfers.values().some(({ isMove }) => !isMove)) return true
     const replicaMap = this.#options.replicaMap()
     const isAlive = (node: string): boolean => replicaMap.isAlive(node)
@@ -483,7 +497,7 @@ export class Transfers {
     // A new table makes the shard reset its watchers. The flag spares them that in a move, because
     // no client reads these partitions here yet.
     const areMoves = stream.transfers.every(({ isMove }) => isMove)
-    const flags = (areMoves ? IngestFlag.move : 0) | (this.#isCopyMissing() ? IngestFlag.urgent : 0)
+    const flags = (areMoves ? IngestFlag.move : 0) | (this.#isCopyMissing ? IngestFlag.urgent : 0)
     stream.ingest.commit('ingest', Uint8Array.of(flags), (error) => {
       if (error === undefined) this.#merge(stream)
       else if (areMoves && ['DISK_FULL', 'STORE_FULL'].includes(error.code)) this.#waitForSpace(stream)

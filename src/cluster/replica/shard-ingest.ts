@@ -5,7 +5,7 @@
  */
 import { ByteWriter, noBytes, u32Bytes } from '../../base/bytes.ts'
 import { forAll } from '../../base/for-all.ts'
-import { RepairLimits } from '../../config.ts'
+import { returnBuffer, takeBuffer } from '../../base/memory/buffer-pool.ts'
 import { CompareVerb } from '../../engine/shard/command.ts'
 import { unmergedBucketIn, unmergedEntriesIn } from '../../engine/shard/command-codec.ts'
 import type { Done } from '../../env.ts'
@@ -18,8 +18,6 @@ export type PageChunk = { readonly partition: number; readonly entries: Uint8Arr
 export type UnmergedEntry = { readonly bucketId: number; readonly key: Uint8Array; readonly set: Uint8Array }
 
 const chunkTimeoutMs = 5000
-/** Holds each chunk until it is copied into the shard's ring buffer. */
-const payload = new ByteWriter()
 
 export class ShardIngest {
   readonly #shards: Pick<LocalShards, 'compare' | 'touch'>
@@ -43,14 +41,17 @@ export class ShardIngest {
   /** Copies a chunk to the shard. Responds whether the ingest has enough for a table. */
   add(bucketId: number, { partition, entries, checksum }: PageChunk, done: Callback<boolean>): void {
     this.#partition = partition
-    payload.clear(2 * RepairLimits.transferChunkBytesMax)
-    for (const word of [this.#id, this.#chunks++, bucketId, checksum]) payload.u32(word)
+    const head = [this.#id, this.#chunks++, bucketId, checksum]
+    const buffer = takeBuffer(4 * head.length + entries.length)
+    const payload = new ByteWriter(buffer.u8)
+    for (const word of head) payload.u32(word)
     payload.raw(entries)
     // Mark the partition as having data, or routine exchanges would skip it.
     this.#shards.touch(partition)
     this.#shards.compare(CompareVerb.addChunk, partition, payload.written, chunkTimeoutMs, (error, isFull) =>
       done(error, isFull && isFull[0] === 1),
     )
+    returnBuffer(buffer)
   }
 
   /** Writes the table. engine/shard/command.ts has the arguments and the response of each verb. */

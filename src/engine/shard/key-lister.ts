@@ -86,7 +86,7 @@ export class KeyLister {
     const tables = inputs.length === 0 ? undefined : new MergingIterator(mergeOptions(inputs, isReverse))
     // `isCut`: a block was left out because the disk is slow. The caller must fetch it first.
     if (reads?.isCut === true) return undefined
-    const limit = Math.min(range.limit, residentMax)
+    const limit = Math.min(range.residentLimit ?? range.limit, residentMax)
     const collector = () => new ResidentCollector(this.#arena, range, limit, tables !== undefined)
     let resident =
       order && (isReverse ? this.#inReverseOrder(order, range, collector()) : this.#inOrder(order, range, collector()))

@@ -36,6 +36,8 @@ export type KeySearch = BucketRange & {
   readonly isMerged: boolean
   /** Maximum number of keys. */
   readonly limit: number
+  /** The page may end early after this many keys from memory. Default: `limit`. */
+  readonly residentLimit?: number
   /** Maximum number of records from memory and tables to check, dead ones included. */
   readonly visitsMax: number
   /** Stops copying records from tables once they have this size. The last one may exceed it. */
@@ -71,7 +73,7 @@ export type ResidentRecords = {
 }
 
 /** Size of the blocks into which records of tables are copied. One holds a chunk of a transfer. */
-const copiesBytes = 256 * 1024
+const copiesBytes = 1024 * 1024
 
 /**
  * Merges records from memory and tables. Returns undefined if `reads` ended before the first

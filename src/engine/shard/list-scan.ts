@@ -36,6 +36,8 @@ const partitionVisitsMax = 2000
 const visitsPerPartition = 20
 /** Cost of skipping a partition that filters rule out, in records. */
 const visitsPerSkip = 2
+/** Keys are spread unevenly, so a page looks for more of them in memory than it expects there. */
+const residentMargin = { factor: 1.25, keys: 32 } as const
 
 /** The parts of a shard that all of its lists share. */
 export type ScanSources = {
@@ -80,7 +82,7 @@ export type ListStop = {
 type ScanResult = ListStop | 'needsOrder' | 'needsBlocks' | SunwiseError
 
 /** A search whose limits are set anew for each partition. */
-type ReusedSearch = KeySearch & { limit: number; visitsMax: number; bytesMax: number }
+type ReusedSearch = KeySearch & { limit: number; residentLimit: number; visitsMax: number; bytesMax: number }
 
 export class ListScan {
   readonly selection: ListSelection
@@ -157,7 +159,7 @@ export class ListScan {
     const after = isFirst ? wanted.after : undefined
     // A partition that an earlier response has begun is split already.
     const staysWhole = wanted.wholePartitions && after === undefined
-    const search = this.#searchAfter(after, staysWhole)
+    const search = this.#searchAfter(partition, after, staysWhole)
 
     const order = this.#findOrder(partition, search, after)
     // The list starts over once the order is built, which would discard the results of earlier
@@ -182,20 +184,37 @@ export class ListScan {
   /**
    * Returns the search for a partition, limited to what the response and the iteration have left.
    */
-  #searchAfter(after: Uint8Array | undefined, staysWhole: boolean): KeySearch {
+  #searchAfter(partition: number, after: Uint8Array | undefined, staysWhole: boolean): ReusedSearch {
     const { bytesMax } = this.#wanted
     const search = after === undefined ? this.#wholeRange : newSearch(this.#wanted, after)
     // Request one extra key, to find out whether the partition has more.
     search.limit = this.selection.capacity(staysWhole) + 1
     search.bytesMax = staysWhole ? bytesMax : Math.max(1, bytesMax - this.selection.bytes)
     search.visitsMax = Math.max(1, Math.min(partitionVisitsMax, visitsMax - this.visits))
+    const isTraversal = after !== undefined && search.isMerged && search.high === undefined
+    search.residentLimit = isTraversal ? this.#residentShareOf(partition, search) : search.limit
     return search
+  }
+
+  /**
+   * Returns how many keys from memory a page needs, if its list traverses a whole partition. Say
+   * memory has one key in a hundred, and the page takes 900. A search for 900 keys in memory would
+   * cost more than the rest of the page, and 891 of them would lie beyond its end.
+   */
+  #residentShareOf(partition: number, { limit, bytesMax }: KeySearch): number {
+    const { index, tables } = this.#sources.store
+    const stored = tables.reads.sizeOf(partition)
+    if (stored.records === 0) return limit
+    const resident = index.entriesOf(partition)
+    const keys = this.#wanted.withValues ? Math.min(limit, (bytesMax * stored.records) / stored.bytes) : limit
+    const expected = (keys * resident) / (resident + stored.records)
+    return Math.min(limit, Math.ceil(residentMargin.factor * expected) + residentMargin.keys)
   }
 
   /** Returns the key order of a partition, or undefined if the list makes a pass instead. */
   #findOrder(
     partition: number,
-    search: KeySearch,
+    search: ReusedSearch,
     after: Uint8Array | undefined,
   ): SortedKeys | 'needsOrder' | undefined {
     const { store, orders } = this.#sources
@@ -203,7 +222,8 @@ export class ListScan {
     if (cached !== undefined) return cached
     if (orders.isNeeded(partition)) return 'needsOrder'
     const entries = store.index.entriesOf(partition)
-    if (!isWorthAnOrder(this.#wanted, after, entries)) return undefined
+    const { prefix, limit } = this.#wanted
+    if (!isWorthAnOrder({ prefix, limit: Math.min(limit, search.residentLimit) }, after, entries)) return undefined
     const order = orders.makeNow(partition, this.#monotonicMs)
     if (order !== undefined) this.visits += entries
     return order
@@ -284,7 +304,16 @@ export function isWorthAnOrder(
 function newSearch(wanted: ScanCommand, after: Uint8Array | undefined): ReusedSearch {
   const { prefix, bounds, bucketId, liveAtMs, isMerged, limit, bytesMax } = wanted
   const withDead = liveAtMs === undefined
-  const search = { bucketId, nowMs: liveAtMs ?? 0, withDead, isMerged, limit, visitsMax, bytesMax }
+  const search = {
+    bucketId,
+    nowMs: liveAtMs ?? 0,
+    withDead,
+    isMerged,
+    limit,
+    residentLimit: limit,
+    visitsMax,
+    bytesMax,
+  }
   return Object.assign(rangeOf({ prefix, after, bounds }), search)
 }
 

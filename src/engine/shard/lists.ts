@@ -21,7 +21,7 @@ import { decodeRecord, flagsAt, keyBytesAt, keyStartAt, RecordFlag } from '../st
 import { RecordCursor } from '../storage/record-cursor.ts'
 import type { ShardStore } from '../storage/store.ts'
 import { RangeProbe } from '../storage/tables/format/range-filter.ts'
-import type { FetchedPage } from '../storage/tables/reads/page-reads.ts'
+import { type FetchedPage, releasePage } from '../storage/tables/reads/page-reads.ts'
 import { DeadRanges } from './dead-ranges.ts'
 import { KeyLister } from './key-lister.ts'
 import type { ListedRecord } from './key-page.ts'
@@ -52,12 +52,12 @@ export type ListsOptions = {
 const visitsPerFetch = 500
 /** Maximum records checked for one response, over all iterations. */
 const visitsPerResponseMax = 50_000
-/** Maximum number of lists that fetch blocks at the same time. Each may hold a few hundred KiB. */
+/** Maximum number of lists that fetch blocks at the same time. Each may hold about a MiB. */
 const fetchesMax = 16
 /** A fetch includes no further partition once it has this size. */
 const fetchBytesWanted = 256 * 1024
 /** Size of the reused buffer for responses. It is larger than a page of a transfer. */
-const entriesBytesKept = 512 * 1024
+const entriesBytesKept = 2048 * 1024
 
 /** A list that has no response yet. */
 type ListCommand = ScanCommand & {
@@ -152,9 +152,13 @@ export class Lists {
     const scan = new ListScan(this.#sources, wanted, this.#options.monotonicMs())
     const result = scan.run()
     if (result === 'needsOrder') this.#waitForOrder(wanted)
-    else if (result === 'needsBlocks') this.#waitForBlocks(wanted)
-    else if (result instanceof SunwiseError) this.#fail(wanted, scan, result)
-    else this.#respondOrContinue(wanted, scan, result)
+    else {
+      // The scan has copied the records that it took.
+      for (const page of wanted.fetched?.values() ?? []) releasePage(page)
+      if (result === 'needsBlocks') this.#waitForBlocks(wanted)
+      else if (result instanceof SunwiseError) this.#fail(wanted, scan, result)
+      else this.#respondOrContinue(wanted, scan, result)
+    }
     return scan.visits
   }
 
@@ -211,7 +215,12 @@ export class Lists {
     for (const partition of partitions) {
       if (!reads.mayHaveKeys(partition, probe)) continue
       const range = partition === partitions[0] ? rangeOf(wanted) : wholeRange
-      const extent = { isReverse: range.isReverse, bounds: range, records }
+      const extent = {
+        isReverse: range.isReverse,
+        bounds: range,
+        records,
+        bytes: wanted.withValues ? wanted.bytesMax : 0,
+      }
       const size = reads.fetchPage(partition, bucketId, startOf(range), extent, (page) => {
         fetched.set(partition, page)
         if (!isStarting && fetched.size === started) done(fetched)
@@ -238,7 +247,9 @@ export class Lists {
     const isSkipping = wanted.skipped > 0
     const mayContinue = wanted.isMerged || (isSkipping && chosen.length === 0)
     const isLate = isSkipping && this.#options.monotonicMs() >= wanted.softDeadlineMs
-    if (isFinal || !mayContinue || isLate || bytes >= wanted.bytesMax || visits >= visitsPerResponseMax) {
+    // Fetched blocks hold a little less than their size. The rest is not worth another fetch.
+    const isFilled = bytes >= (7 / 8) * wanted.bytesMax
+    if (isFinal || !mayContinue || isLate || isFilled || visits >= visitsPerResponseMax) {
       this.#pendingCount--
       const parts = [...found.entries, entries]
       return this.#respondWithEntries(wanted, parts, end === undefined ? covered : covered + 1, end)

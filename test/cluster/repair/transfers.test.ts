@@ -73,10 +73,11 @@ class Fixture {
   readonly transfers: Transfers
   #responses: (() => void)[] = []
 
-  constructor(before?: Fixture) {
+  /** The default repair rate is too low for large chunks. */
+  constructor(before?: Fixture, bytesPerSecond = 4e6) {
     this.clock = before?.clock ?? new SimClock()
     this.catalog = before?.catalog ?? new SimCatalog()
-    this.budget = new RepairBudget(this.clock, 1e9)
+    this.budget = new RepairBudget(this.clock, bytesPerSecond)
     this.transfers = new Transfers({
       space: { lacking: undefined, ranOut: () => {} },
       self,
@@ -299,18 +300,19 @@ test('Transfers: a later epoch does not repeat a transfer that was continued aft
   fixture.isOnResyncList = true
   fixture.transfers.adopt(topologyAt('stable', 5))
   fixture.transfers.fill(partition, 5)
-  fixture.pass(1500, 1)
+  const left = 2 * keys.length - fixture.pass(1500, 1).stored.length
+  assert.ok(left < 2 * keys.length)
   const next = new Fixture(fixture)
   next.isOnResyncList = true
   next.transfers.adopt(topologyAt('stable', 5))
-  assert.equal(next.pass(1000).stored.length, 2000)
+  assert.equal(next.pass(1000).stored.length, left)
   next.isOnResyncList = false
   next.pass(100)
   next.isOnResyncList = true
   next.transfers.adopt(topologyAt('stable', 5))
-  assert.equal(next.pass(1000).stored.length, 2000)
+  assert.equal(next.pass(1000).stored.length, left)
   next.transfers.fill(partition, 5)
-  assert.equal(next.pass(1000).stored.length, 2000 + 4000, 'The next loss gets a whole transfer')
+  assert.equal(next.pass(1000).stored.length, left + 2 * keys.length, 'The next loss gets a whole transfer')
 })
 
 test('Transfers: a restart does not continue the transfer of a resync that has ended', () => {
@@ -325,7 +327,7 @@ test('Transfers: a restart does not continue the transfer of a resync that has e
 })
 
 test('Transfers: a damaged chunk fails only its own partition (slow)', () => {
-  const fixture = new Fixture()
+  const fixture = new Fixture(undefined, 1e9)
   const topology = topologyAt('streaming', 5)
   const count = 5 * RepairLimits.ingestsMax
   const partitions = Array.from({ length: count }, () => topology.partitions[partition]!)
@@ -362,7 +364,7 @@ test('Transfers: exchanges do not fill a new replica before its transfer, but co
 
 test('Transfers: a rebuild and a resync yield less than a join, and need fewer round trips', () => {
   const [join, ...urgent] = ['join', 'rebuild', 'resync'].map((kind) => {
-    const fixture = new Fixture()
+    const fixture = new Fixture(undefined, 1e9)
     fixture.isCongested = true
     fixture.isOnResyncList = kind === 'resync'
     if (kind === 'rebuild') fixture.alive.delete('n2')
@@ -374,5 +376,16 @@ test('Transfers: a rebuild and a resync yield less than a join, and need fewer r
     return { slowdown, requests: requested.length, hasUrgentTables }
   })
   assert.deepEqual(join, { slowdown: 16, requests: 8, hasUrgentTables: false })
-  assert.deepEqual(urgent, Array(2).fill({ slowdown: 2, requests: 2, hasUrgentTables: true }))
+  assert.deepEqual(urgent, Array(2).fill({ slowdown: 2, requests: 3, hasUrgentTables: true }))
+})
+
+test('Transfers: a join takes large chunks from an idle source, but not over a slow link', () => {
+  const [near, far] = [0, 1000].map((roundTripMs) => {
+    const fixture = new Fixture(undefined, 1e9)
+    fixture.transfers.adopt(topologyAt('streaming', 5))
+    for (let round = 0; round < 20; round++) fixture.pass(roundTripMs, 0).pass(50, 1)
+    assert.equal(fixture.stored.length, 2 * keys.length)
+    return fixture.requested.length
+  })
+  assert.deepEqual({ near, far }, { near: 3, far: 8 })
 })

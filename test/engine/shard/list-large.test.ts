@@ -1,9 +1,13 @@
 /** Lists of large hash tags, and lists that read tables from a slow disk. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { noBytes } from '../../../src/base/bytes.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import type { StoredPage } from '../../../src/cluster/replica/local-shards.ts'
+import { EntryReader } from '../../../src/engine/storage/page-entries.ts'
 import { partitionOfKey } from '../../../src/model/slots.ts'
-import { toBytes } from '../../support/bytes.ts'
+import { textOf, toBytes } from '../../support/bytes.ts'
+import { bucketOf } from '../../support/engine/shard-fixture.ts'
 import { scale } from '../../tier.ts'
 import { ListFixture } from './list-fixture.ts'
 
@@ -20,6 +24,7 @@ const namesOf = (tag: string, count: number): string[] =>
 /** Records the maximum number of hash table entries visited in one iteration. */
 class Visits {
   most = 0
+  total = 0
 
   constructor(fixture: ListFixture) {
     const { index } = fixture.store
@@ -40,6 +45,7 @@ class Visits {
       visits = 0
       step()
       this.most = Math.max(this.most, visits)
+      this.total += visits
     }
   }
 }
@@ -176,3 +182,48 @@ test('Lists are complete when some disk reads are slow (slow)', () => {
       )
   }
 })
+
+/** Reads a partition as a transfer does. Returns its keys with the sizes of their records. */
+function traverse(fixture: ListFixture, partition: number, bytesMax: number) {
+  const request = { partitions: [partition], bucketId: bucketOf().id, prefix: noBytes, withValues: true, bytesMax }
+  const entries: [key: string, bytes: number][] = []
+  let after: Uint8Array | undefined
+  do {
+    const page = fixture.wait<StoredPage>((done) =>
+      fixture.fixture.replica.list({ ...request, limit: 2048, after }, 600_000, done),
+    )
+    for (const entry = new EntryReader(page.entries); entry.next(); )
+      entries.push([textOf(entry.key), entry.set.length])
+    after = page.end
+  } while (after !== undefined)
+  return entries
+}
+
+for (const disk of ['fast', 'slow']) {
+  test(`A transfer from a ${disk} disk visits each key in memory only a few times, and misses none (slow)`, () => {
+    let isSlow = false
+    const readPolicy = { mayWait: () => !isSlow, begin: () => 0, end: () => false }
+    const fixture = new ListFixture({ seed: 1, segments: 24, mayCompact: true, readPolicy })
+    const names = namesOf('one', 16_000)
+    fixture.put(names, 1000)
+    // These push the other keys out of memory.
+    fixture.put(namesOf('filler', 200), 10_000)
+    // Memory gets some keys from everywhere, and then all keys of one range.
+    const isChanged = (index: number): boolean => index % 16 === 0 || (index >= 3000 && index < 3600)
+    fixture.put(names.filter((_, index) => isChanged(index)))
+    const partition = partitionOfKey(toBytes('{one}'))
+    const resident = fixture.store.index.entriesOf(partition)
+    assert.ok(resident > 1000 && resident < names.length / 2, `Memory has ${resident} keys`)
+    isSlow = disk === 'slow'
+    const visits = new Visits(fixture)
+    const { bytesFetched } = fixture.disk
+    const entries = traverse(fixture, partition, 512 * 1024)
+    assert.deepEqual(
+      entries.map(([key, bytes]) => [key, bytes < 1000]),
+      names.map((name, index) => [name, isChanged(index)]),
+    )
+    assert.ok(visits.total < 10 * resident, `${visits.total} visits for ${resident} keys`)
+    const share = (fixture.disk.bytesFetched - bytesFetched) / fixture.store.tables.fileBytes
+    assert.ok(share < 1.5, `The transfer fetched ${share} times the tables`)
+  })
+}

@@ -27,7 +27,7 @@
  * A crash loses the chunks. The next start removes a table that the catalog does not name.
  */
 
-import { ByteWriter, noBytes } from '../../../base/bytes.ts'
+import { ByteWriter, copyBytes, noBytes } from '../../../base/bytes.ts'
 import { SunwiseError } from '../../../base/errors.ts'
 import { RepairLimits } from '../../../config.ts'
 import type { Done } from '../../../env.ts'
@@ -157,7 +157,7 @@ export class Ingests {
       grown.set(ingest.bytes.subarray(0, ingest.used))
       ingest.bytes = grown
     }
-    ingest.bytes.set(entries, ingest.used)
+    copyBytes(entries, 0, ingest.bytes, ingest.used, entries.length)
     ingest.chunks.push({ ...chunk, start: ingest.used, end })
     ingest.used = end
     const { partition } = chunk

@@ -5,6 +5,7 @@
  * there too.
  */
 
+import { type PooledBuffer, returnBuffer } from '../../../../base/memory/buffer-pool.ts'
 import type { DiskFile } from '../../../../env.ts'
 import type { ReadPolicy } from './inline-read-policy.ts'
 
@@ -14,10 +15,17 @@ export type FetchedBlocks = {
   readonly end: number
   readonly offset: number
   readonly u8: Uint8Array
+  /** The memory of `u8`. */
+  readonly buffer: PooledBuffer
 }
 
 /** Fetched blocks by table id. Undefined: the read failed, and a direct read will report the error. */
 export type FetchedPage = ReadonlyMap<string, FetchedBlocks | undefined>
+
+/** Returns the memory of a page to the pool. The page must not be used afterwards. */
+export function releasePage(page: FetchedPage): void {
+  for (const blocks of page.values()) if (blocks !== undefined) returnBuffer(blocks.buffer)
+}
 
 const nothing: FetchedPage = new Map()
 

@@ -5,6 +5,7 @@
 
 import type { KeyHash } from '../../../../base/hashing/key-hash.ts'
 import type { BufferAllocator } from '../../../../base/memory/buffer-allocator.ts'
+import { takeBuffer } from '../../../../base/memory/buffer-pool.ts'
 import type { ActorId } from '../../../../model/versions/version-set.ts'
 import type { LogActors } from '../../log/log-actors.ts'
 import type { StorageTools } from '../flush.ts'
@@ -43,6 +44,8 @@ type ReadExtent = {
 export type FetchExtent = ReadExtent & {
   /** The page probably needs no more records than this. */
   readonly records?: number
+  /** The bytes of values that the page can take. */
+  readonly bytes?: number
 }
 
 /** What a fetch reads. `isComplete`: the tables have no further blocks within its bounds. */
@@ -58,11 +61,12 @@ export type SourceOptions = ReadExtent & {
 /** Bytes that a list reads from a table at a time. */
 const listPortionBytes = 16 * 1024
 /**
- * On a slow disk, a list page prefetches up to `pageBytes` from each table, but at least three
- * blocks. To make progress it needs three records: the cursor's key, the first result, and the next
- * record, which shows that the result is final. Each may be in a different block.
+ * On a slow disk, a list page prefetches from each table as much as it can take, within
+ * `pageBytes`, but at least three blocks. To make progress it needs three records: the cursor's
+ * key, the first result, and the next record, which shows that the result is final. Each may be in
+ * a different block.
  */
-const pageBytes = 128 * 1024
+const pageBytes = { min: 128 * 1024, max: 1024 * 1024 } as const
 const pageBlocksMin = 3
 
 export class TableReads {
@@ -85,6 +89,20 @@ export class TableReads {
       if (file === undefined || isNeeded(meta, partition, probe)) return true
     }
     return false
+  }
+
+  /** Estimates the records that the tables have of a partition, and their bytes as stored. */
+  sizeOf(partition: number): { readonly records: number; readonly bytes: number } {
+    const { manifest, open } = this.#tables
+    const size = { records: 0, bytes: 0 }
+    for (const { tableId } of manifest().stackOf(partition)) {
+      const { file, meta } = open.get(tableId)!
+      if (file === undefined) continue
+      const [first, end] = [firstBlockOf(meta, 0, partition), firstBlockOf(meta, 0, partition + 1)]
+      size.records += ((end - first) * meta[MetaWord.records]!) / meta[MetaWord.blocks]!
+      size.bytes += blockOffset(meta, 0, end) - blockOffset(meta, 0, first)
+    }
+    return size
   }
 
   /** Returns the reads for one page of a list. `fetched` is what `fetchPage` read for that page. */
@@ -122,7 +140,9 @@ export class TableReads {
     for (const { tableId, table, meta, needed, page } of parts) {
       const { firstBlock: first, endBlock: blocksEnd } = blocksBeforeEnd(meta, page, partition, parts, extent)
       const offset = blockOffset(meta, 0, first)
-      const u8 = new Uint8Array(blockOffset(meta, 0, blocksEnd) - offset)
+      const bytes = blockOffset(meta, 0, blocksEnd) - offset
+      const buffer = takeBuffer(bytes)
+      const u8 = buffer.u8.subarray(0, bytes)
       size.bytes += u8.length
       size.isComplete &&= first === needed.firstBlock && blocksEnd === needed.endBlock
       left++
@@ -131,7 +151,7 @@ export class TableReads {
       table.file!.read(u8, 0, u8.length, offset, (error, read) => {
         table.reads--
         const isComplete = error === undefined && read === u8.length
-        fetched.set(tableId, isComplete ? { first, end: blocksEnd, offset, u8 } : undefined)
+        fetched.set(tableId, isComplete ? { first, end: blocksEnd, offset, u8, buffer } : undefined)
         end()
       })
     }
@@ -246,13 +266,14 @@ function blocksOfRead(
 function blocksOfPage(
   meta: Int32Array,
   needed: BlockRange,
-  { isReverse, records = Infinity }: FetchExtent,
+  { isReverse, records = Infinity, bytes = 0 }: FetchExtent,
 ): BlockRange {
+  const bytesMax = Math.min(pageBytes.max, Math.max(pageBytes.min, bytes))
   // One more, because the page may start at the end of a block.
   const blocksMax = 1 + Math.ceil((records * meta[MetaWord.blocks]!) / meta[MetaWord.records]!)
   const fits = (first: number, end: number): boolean =>
     end - first <= pageBlocksMin ||
-    (end - first <= blocksMax && blockOffset(meta, 0, end) - blockOffset(meta, 0, first) <= pageBytes)
+    (end - first <= blocksMax && blockOffset(meta, 0, end) - blockOffset(meta, 0, first) <= bytesMax)
   let first = isReverse === true ? needed.endBlock - 1 : needed.firstBlock
   let end = first + 1
   while (first > needed.firstBlock && fits(first - 1, end)) first--
