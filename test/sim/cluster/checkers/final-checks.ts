@@ -245,6 +245,9 @@ function checkQuiet(sim: ClusterSim): void {
     assert.equal(node.repair.hints.count, 0, `${name} has hints left`)
     for (const { site, lagMs } of node.repair.siteLags.list())
       assert.equal(lagMs, 0, `${name} still reports a lag of ${site}`)
+  }
+  // This loop lets time pass, in which a watcher may begin to list its keys. So it comes last.
+  for (const { name, node } of sim.nodes) {
     const isIdle = (): boolean => node.repair.exchanges.isIdle && node.localShards.pendingCount === 0
     // After a lost disk, a node compares every partition with every other replica. Over a slow
     // link that takes more than a minute, so the node gets more time while it makes progress.
