@@ -372,6 +372,7 @@ test('Every command, script, flag, variable and metric that the pages name exist
     'SUNWISE_TEST_SEED',
     'SUNWISE_TEST_SCALE',
     'SUNWISE_TEST_BACKUP_MB',
+    'SUNWISE_TEST_BACKUP_KEYS',
     'SUNWISE_TEST_PARTITION_MB',
     'SUNWISE_TEST_OUTAGE_SECONDS',
     'SUNWISE_TEST_REDIS_SUITE',

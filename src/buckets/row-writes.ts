@@ -1,6 +1,8 @@
 /**
  * Writes a page of rows (cluster/bulk/rows.ts) for a restore, on the thread that serves the client.
- * Each row replaces all values of its key, and is synced on a majority at least.
+ * Each row replaces all values of its key, and is synced on a majority at least. So a row whose
+ * values have all expired deletes its key, like a row without values. Otherwise an older value
+ * would stay.
  *
  * The page is not trusted, so all of it is checked before the first write. Then a load
  * (cluster/bulk/bulk-loads.ts) stores what it can as tables, and the remaining rows are put. A row
@@ -26,7 +28,7 @@ import { forKind } from './kind.ts'
 import { checkInternalKey } from './router.ts'
 
 /** `index` is the row's position in its page. `values` has only those that have not expired. */
-export type CheckedRow = ParsedRow & { readonly index: number; readonly bytes: number }
+export type CheckedRow = ParsedRow & { readonly index: number; readonly bytes: number; readonly isDeletion: boolean }
 
 export type RowWriteOptions = Pick<WriteRequestOptions, 'user' | 'signal'> & {
   readonly router: Pick<DataRequests, 'mutate' | 'bulkLoad'>
@@ -38,9 +40,10 @@ export type RowWriteOptions = Pick<WriteRequestOptions, 'user' | 'signal'> & {
 }
 
 export type WrittenRows = {
-  /** The numbers of rows that were stored in tables, that were put, and that had expired. */
+  /** The numbers of rows that were stored in tables, that were put, that were deletions, and that had expired. */
   loaded: number
   put: number
+  deleted: number
   expired: number
   /** Whether the restore slows down other clients. */
   isCongested: boolean
@@ -60,7 +63,14 @@ export function checkRows(bucket: ResolvedBucket, page: Uint8Array, clock: Clock
   const rows: CheckedRow[] = []
   visitRows(page, ({ key, start, end }, values) => {
     const index = rows.length
-    const row = { index, partition: partitionOfKey(key), key, values, bytes: end - start }
+    const row = {
+      index,
+      partition: partitionOfKey(key),
+      key,
+      values,
+      bytes: end - start,
+      isDeletion: values.length === 0,
+    }
     const problem = problemOfRow(bucket, row, rows.at(-1))
     if (problem !== undefined)
       throw new SunwiseError(problem.code, `Row ${index} is refused. ${problem.message}`, { extra: { index } })
@@ -100,7 +110,14 @@ class PageWrite {
   readonly #options: RowWriteOptions
   readonly #done: (written: WrittenRows) => void
   readonly #deadlineMs: number
-  readonly #written: WrittenRows = { loaded: 0, put: 0, expired: 0, isCongested: false, failures: new Map() }
+  readonly #written: WrittenRows = {
+    loaded: 0,
+    put: 0,
+    deleted: 0,
+    expired: 0,
+    isCongested: false,
+    failures: new Map(),
+  }
   /** The rows to put. Those before `#next` have started. */
   readonly #puts: CheckedRow[] = []
   #next = 0
@@ -128,8 +145,7 @@ class PageWrite {
     for (const row of rows) {
       // A hash or a set of Redis is stored in another form than its row has.
       const isPlain = row.values.length === 1 && !isCollectionType(row.values[0]!.contentType)
-      if (row.values.length === 0) this.#written.expired++
-      else if (mayLoad && isPlain && bytes + row.bytes <= rowsPageBytes) {
+      if (mayLoad && isPlain && bytes + row.bytes <= rowsPageBytes) {
         loadable.push(row)
         bytes += row.bytes
       } else this.#puts.push(row)
@@ -173,8 +189,10 @@ class PageWrite {
     this.#put(row, (error) => {
       this.#inFlight.rows--
       this.#inFlight.bytes -= row.bytes
-      if (error === undefined) this.#written.put++
-      else this.#fail(row, error)
+      if (error !== undefined) this.#fail(row, error)
+      else if (row.values.length > 0) this.#written.put++
+      else if (row.isDeletion) this.#written.deleted++
+      else this.#written.expired++
       this.#startPuts()
     })
   }
@@ -186,6 +204,10 @@ class PageWrite {
    */
   #put({ key, values }: CheckedRow, done: Done): void {
     const { router, bucket, user, signal } = this.#options
+    if (values.length === 0) {
+      const options = { w: 'quorum', durability: 'sync', timeoutMs: this.#leftMs, user, signal } as const
+      return router.mutate(bucket, { op: 'delete', key, options }, (error) => done(error))
+    }
     const put = (at: number, context: Uint8Array | undefined, next: (response: WriteResponse) => void): void => {
       const { value, contentType, expiresAtMs } = values[at]!
       // The bucket's time to live does not apply.

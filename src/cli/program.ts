@@ -335,6 +335,8 @@ export function buildProgram(terminal: Terminal, machinery: Machinery, done: (co
     commandsOf(() => import('./data/export-command.ts'))('exportCommand'),
   )
     .option('--prefix <prefix>', 'only keys with this prefix')
+    .option('--inventory <file>', 'also write an inventory of the keys, for a later --since')
+    .option('--since <file>', 'only keys that have changed or were deleted since this inventory was written')
     .option(...oneSite)
   addDev('doctor', 'check the machine and the data directory for common problems', async (context) => {
     const { doctorCommand } = await import('./node/doctor-command.ts')
@@ -357,10 +359,14 @@ export function buildProgram(terminal: Terminal, machinery: Machinery, done: (co
     ofBackups('backupCreateCommand'),
   )
     .option('--keep <count>', `backups to keep; older ones are removed (default: ${backupsKeptDefault})`)
+    .option('--incremental', 'save only what has changed since the last full backup in the directory, if that pays')
+    .option('--inventory <file>', 'with "-": also write an inventory of the keys, for a later --since')
+    .option('--since <file>', 'with "-": save only what has changed since the full backup that wrote this inventory')
     .option(...oneSite)
   addOffline('list <directory>', 'list the backups in a directory', ofBackups('backupListCommand'))
   const number = ['--number <number>', 'number of the backup in "backup list" (default: the latest)'] as const
-  const sources = 'The path is a directory of backups, a file, or "-" for standard input'
+  const sources =
+    'The path is a directory of backups, a file, or "-" for standard input. There, an increment follows its full backup'
   addOffline('verify <path>', `check a backup for damage. ${sources}`, ofBackups('backupVerifyCommand')).option(
     ...number,
   )

@@ -1,13 +1,16 @@
 /** Checks the objects that the Helm chart renders. ../process/operations/helm.test.ts runs their containers. */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
-import { writeFileSync } from 'node:fs'
+import { mkdirSync, readdirSync, readFileSync, utimesSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { parse } from 'yaml'
 import { residentBytesMax } from '../../src/threads/memory-plan.ts'
+import { startMember } from '../cli/backup/fake-member.ts'
+import { succeed } from '../cli/run-command.ts'
 import { lacksProgram } from '../support/facilities.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { program, runProcess } from '../support/test-process.ts'
 import {
   assertSecure,
   assertStops,
@@ -24,7 +27,7 @@ import {
   word,
   type Yaml,
 } from './deploy-files.ts'
-import { chart, environmentOf, helm, needsHelm, Release, splitPod } from './helm-chart.ts'
+import { chart, environmentOf, expanded, helm, needsHelm, Release, splitPod } from './helm-chart.ts'
 
 const setFlags = (values: readonly string[]): string[] => values.flatMap((value) => ['--set', value])
 const render = (...values: string[]): Release =>
@@ -78,6 +81,7 @@ describe('Helm chart (slow)', needsHelm, () => {
     assert.throws(() => render(`site=${'x'.repeat(53)}`), /Choose shorter ones/)
     assert.throws(() => helm('template', 'x'.repeat(40), chart), /shorter release name/)
     assert.throws(() => render('backup.enabled=true'), /Set backup.upload.image/)
+    assert.throws(() => render(...withBackup, 'backup.incremental.claimName=h'), /Store each as \$BACKUP_NAME/)
     assert.throws(() => render('backup.schedule=daily'), /schedule/)
     assert.throws(() => render('backup.endpoint=http://sunwise:7070'), /endpoint/)
     assert.throws(() => helm('template', 'x'.repeat(38), chart, ...setFlags(withBackup)), /more than 52 characters/)
@@ -257,6 +261,43 @@ describe('Helm chart (slow)', needsHelm, () => {
     const endpointIn = (release: Release) => environmentOf(release.podOf('CronJob'), 'backup')['SUNWISE_ENDPOINT']
     assert.equal(endpointIn(release), 'https://kv.example.org:7070')
     assert.equal(endpointIn(render(...withBackup, 'backup.endpoint=https://kv')), 'https://kv')
+  })
+
+  test('the backup job makes increments only of a full backup that was stored, and is not too old (slow)', async (t) => {
+    await using member = await startMember(1)
+    const directory = temporaryDirectory(t)
+    const folders = ['pipe', 'inventories', 'secrets', 'stored'].map((name) => join(directory, name))
+    const [pipe, INVENTORIES, SECRETS, stored] = folders as [string, string, string, string]
+    for (const folder of folders) mkdirSync(folder)
+    writeFileSync(join(SECRETS, 'admin.txt'), 'admin:a password')
+    const standIns = { sunwise: `exec "${process.execPath}" "${program}" "$@"`, date: 'echo "$NOW"' }
+    for (const [name, line] of Object.entries(standIns))
+      writeFileSync(join(directory, name), `#!/bin/sh\n${line}\n`, { mode: 0o755 })
+    const command = `backup.upload.command=cat > ${stored}/$BACKUP_NAME; exit $CODE`
+    const pod = render(...withBackup, command, 'backup.incremental.claimName=h').podOf('CronJob')
+    assert.deepEqual(at(pod, 'volumes', 0), { name: 'inventories', persistentVolumeClaim: { claimName: 'h' } })
+    const [init, ...others] = splitPod(pod).map((each) => {
+      assert.ok(
+        list(each, 'containers', 0, 'volumeMounts').some(
+          (mount) => at(mount, 'mountPath') === environmentOf(each, 'b')['INVENTORIES'],
+        ),
+      )
+      return (at(each, 'containers', 0, 'command') as string[]).map((word) => expanded(word, {}))
+    })
+    const runJob = async (NOW: string, CODE = '0'): Promise<string> => {
+      const PATH = `${directory}:${process.env['PATH']}`
+      const env = { ...member.env, PATH, PIPE: join(pipe, NOW), INVENTORIES, SECRETS, NOW, CODE }
+      assert.equal((await runProcess(init!, { env })).code, 0)
+      const exits = await Promise.all(others.map((words) => runProcess(words, { env })))
+      return `${exits.map(({ code }) => code)} ${readdirSync(stored).find((name) => name.includes(NOW))} ${readdirSync(INVENTORIES)}`
+    }
+    assert.equal(await runJob('T1', '9'), '0,9 T1.full T1.new')
+    assert.equal(await runJob('T2'), '0,0 T2.full T2.inventory')
+    assert.equal(await runJob('T3'), '0,0 T2.T3.increment T2.inventory')
+    const pair = ['T2.full', 'T2.T3.increment'].map((name) => readFileSync(join(stored, name)))
+    assert.match((await succeed('backup verify -', Buffer.concat(pair))).errors, /with its full backup/)
+    utimesSync(join(INVENTORIES, 'T2.inventory'), 0, Date.now() / 1000 - 157 * 3600)
+    assert.equal(await runJob('T4'), '0,0 T4.full T4.inventory')
   })
 
   test('a second site has other node names, addresses for all sites, and a job that only waits', () => {

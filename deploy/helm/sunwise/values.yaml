@@ -111,6 +111,11 @@ backup:
   endpoint: ""
   # For an identity in your cloud. Default: the default account of the namespace.
   serviceAccountName: ""
+  incremental:
+    # A PersistentVolumeClaim for the inventory of the last full backup. Default: all backups are full.
+    claimName: ""
+    # The job makes a full backup if the last one is older. With daily backups, 156 makes one each week.
+    fullAfterHours: 156
   # Of the container that reads the cluster. Values of many megabytes need more memory.
   resources:
     requests:

@@ -2,12 +2,15 @@
 import { SunwiseError } from '../../base/errors.ts'
 import { counted } from '../quantity.ts'
 
-export type RestoreCounts = { stored: number; expired: number; failed: number; users: number; tokens: number }
+/** A key that both a full backup and its increment have counts twice. */
+export type RestoreCounts = Record<'stored' | 'deleted' | 'expired' | 'failed' | 'users' | 'tokens', number>
 
 export class RestoreState {
-  readonly counts: RestoreCounts = { stored: 0, expired: 0, failed: 0, users: 0, tokens: 0 }
+  readonly counts: RestoreCounts = { stored: 0, deleted: 0, expired: 0, failed: 0, users: 0, tokens: 0 }
   /** The buckets that the backup is known to have. */
   expected: readonly string[] = []
+  /** The keys that were stored before the increment began. Undefined until then. */
+  storedOfFull: number | undefined
   readonly #withUsers: boolean
   readonly #complete: string[] = []
   #current: { readonly name: string; readonly before: RestoreCounts; readonly undo: string | undefined } | undefined
@@ -15,6 +18,12 @@ export class RestoreState {
 
   constructor(withUsers: boolean) {
     this.#withUsers = withUsers
+  }
+
+  /** From now on, a bucket counts as restored only when it has got its changes too. */
+  beginIncrement(): void {
+    this.storedOfFull = this.counts.stored
+    this.#complete.length = 0
   }
 
   /** Call this before the first change of a bucket. `undo` is the command that resets its settings, if any. */
@@ -49,6 +58,7 @@ export class RestoreState {
       : 'run it again with --overwrite'
     return [
       `the restore is incomplete; ${advice}`,
+      this.storedOfFull !== undefined && '  the full backup is restored; the next lines are about its increment',
       `  buckets restored: ${this.#complete.join(', ') || 'none'}`,
       current && `  bucket restored in part: ${current.name}, with ${counted(stored - current.before.stored, 'key')}`,
       current?.undo && `  its settings were changed; to undo that, run "${current.undo}"`,

@@ -21,6 +21,7 @@ import { partitionOfKey } from '../../model/slots.ts'
 export type RowsResponse = {
   readonly loaded: number
   readonly put: number
+  readonly deleted: number
   readonly expired: number
   readonly isCongested: boolean
   readonly failures: readonly { readonly problem: Json; readonly rows: readonly number[] }[]
@@ -30,7 +31,7 @@ export type RowSenderOptions = {
   readonly post: (page: Uint8Array, timeoutMs: number) => Promise<RowsResponse>
   /** How long the sender tries without progress. */
   readonly patienceMs: number
-  readonly counts: { stored: number; expired: number }
+  readonly counts: { stored: number; deleted: number; expired: number }
   /** Throws if the store cannot take a value of this size. */
   readonly checkValueBytes: (bytes: number) => void
   /** Called for a key that the store refuses for good. */
@@ -167,9 +168,10 @@ export class RowSender {
     return rest
   }
 
-  #settle(rows: readonly Row[], { loaded, put, expired, failures }: RowsResponse) {
+  #settle(rows: readonly Row[], { loaded, put, deleted, expired, failures }: RowsResponse) {
     const { counts, onRefused } = this.#options
     counts.stored += loaded + put
+    counts.deleted += deleted
     counts.expired += expired
     const left: Row[] = []
     let reason: SunwiseError | undefined

@@ -29,7 +29,7 @@ export async function openFileSource(context: CommandContext, file: string): Pro
     const parsed = bytes === undefined ? ({ kind: 'problem', problem } as const) : format.parse(bytes)
     // Skipped records are parsed too, because the first tells the format, and a later one may
     // repeat the key of any.
-    if (ordinal <= skip) return { kind: 'done', key: parsed.kind === 'record' ? parsed.record.key : undefined }
+    if (ordinal <= skip) return { kind: 'done', key: parsed.kind === 'problem' ? undefined : parsed.record.key }
     return parsed.kind === 'problem' ? { kind: 'problem', problem: `${location}: ${parsed.problem}` } : parsed
   }
   return {

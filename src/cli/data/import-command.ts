@@ -37,7 +37,7 @@ export async function importCommand(context: CommandContext, sourceName: string)
   const concurrency = parsedOption(context, 'concurrency', integerFrom(1, 64), 'a number from 1 to 64') ?? 8
 
   const started = performance.now()
-  const seen = { read: 0, invalid: 0, expired: 0 }
+  const seen = { read: 0, invalid: 0, deleted: 0, expired: 0 }
   let shown = 0
   const interruption = new AbortController()
   const client = clientOf(context, concurrency)
@@ -47,8 +47,9 @@ export async function importCommand(context: CommandContext, sourceName: string)
     ...source.importerOptions,
     concurrency,
     retryMs,
-    onResult: (ordinal, { key }, error) => {
-      if (error !== undefined) showProblem(`${source.nameOf(ordinal, key)}: ${error.message} (${error.code})`)
+    onResult: (ordinal, record, error) => {
+      if (error !== undefined) showProblem(`${source.nameOf(ordinal, record.key)}: ${error.message} (${error.code})`)
+      else if ('reason' in record) seen[record.reason]++
     },
   })
   const progress = new ProgressBar(terminal, () => ({
@@ -66,7 +67,7 @@ export async function importCommand(context: CommandContext, sourceName: string)
   const take = async (ordinal: number, item: SourceItem): Promise<void> => {
     seen.read++
     const firstLoss = losses.add(item)
-    if (item.kind === 'record') {
+    if (item.kind === 'record' || item.kind === 'deletion') {
       if (firstLoss !== undefined) progress.note(`${source.nameOf(ordinal, item.record.key)} ${firstLoss}`)
       return importer.add(ordinal, item.record)
     }
@@ -105,17 +106,18 @@ export async function importCommand(context: CommandContext, sourceName: string)
   const { resumeAfter } = importer
   const isCutShort = failure !== undefined || interruption.signal.aborted
   const failures = failed + seen.invalid
-  const { read, expired } = seen
-  const summary = { read, stored, failed: failures, unknown, expired, ...losses.counts(), bytes, resumeAfter }
+  const { read, deleted, expired } = seen
+  const summary = { read, stored, deleted, failed: failures, unknown, expired, ...losses.counts(), bytes, resumeAfter }
   const lost = losses.describe()
   if (output === 'json') {
     await print(terminal.stdout, `${JSON.stringify({ ...summary, elapsedMs: Math.round(elapsedMs) })}\n`)
   } else {
-    const parts = [`${formatCount(stored)} records stored`]
-    if (failures > 0) parts.push(`${formatCount(failures)} failed`)
-    if (unknown > 0) parts.push(`${formatCount(unknown)} with unknown outcome`)
-    if (seen.expired > 0) parts.push(`${formatCount(seen.expired)} already expired`)
-    parts.push(...lost)
+    const others = { deleted, failed: failures, 'with unknown outcome': unknown, 'already expired': expired }
+    const parts = [
+      `${formatCount(stored)} records stored`,
+      ...Object.entries(others).flatMap(([what, count]) => (count > 0 ? `${formatCount(count)} ${what}` : [])),
+      ...lost,
+    ]
     const speed = `${formatCount(stored / (elapsedMs / 1000))}/s`
     note(terminal, `${parts.join(', ')}; ${formatBytes(bytes)} in ${formatDuration(elapsedMs)} (${speed})`)
   }

@@ -35,9 +35,10 @@ export class ImportLosses {
       increment(this.#skipped, isListed ? item.reason : 'type other')
     }
     if (item.kind === 'done' && item.key !== undefined) this.#remember(item.key)
-    if (item.kind !== 'record') return undefined
+    if (item.kind !== 'record' && item.kind !== 'deletion') return undefined
     const firsts: string[] = []
-    for (const loss of item.losses ?? []) if (increment(this.#changed, loss) === 1) firsts.push(`loses its ${loss}`)
+    const losses = item.kind === 'record' ? item.losses : undefined
+    for (const loss of losses ?? []) if (increment(this.#changed, loss) === 1) firsts.push(`loses its ${loss}`)
     const isRepeated = this.#remember(item.record.key)
     if (isRepeated && ++this.#repeated === 1) firsts.push('replaces an earlier record with the same key')
     return firsts.join(', and ') || undefined

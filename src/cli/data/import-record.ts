@@ -8,8 +8,10 @@
  *   ... ,"ttl":"5m"                                       a duration with its unit
  *   ... ,"expiresAtMs":1790000000000                      milliseconds since 1970
  *   ... ,"siblings":[{"value":"b","expiresAtMs":...}]     further values of the key
+ *   {"key":"a","deleted":true}                            deletes the key
  *
- * Expired values are skipped. An `expiresAtMs` in seconds or microseconds is refused.
+ * Expired values are skipped. A record with no other value deletes its key, because it replaces
+ * what the key had. An `expiresAtMs` in seconds or microseconds is refused.
  *
  * Nothing is guessed: unknown or repeated members, unpaired surrogates and invalid base64 are
  * refused.
@@ -37,6 +39,9 @@ export type ImportRecord = ImportValue & {
   readonly siblings?: readonly ImportValue[] | undefined
 }
 
+/** A key to delete, because its record says so or has expired. */
+export type ImportDeletion = { readonly key: Uint8Array; readonly reason: 'deleted' | 'expired' }
+
 export type Members = Readonly<Record<string, unknown>>
 
 /** A JSON object and its source. */
@@ -50,14 +55,14 @@ export type JsonRecord = {
 /** What a record had in its source, and does not have in Sunwise. */
 export type Loss = 'flags of Consul' | 'session of Consul' | 'lease of etcd' | 'expiry of DynamoDB'
 
-/** A record, a record that has expired already, or the reason why it is invalid. */
+/** A record, a deletion, or the reason why it is invalid. */
 export type ParsedRecord =
   | { readonly kind: 'record'; readonly record: ImportRecord; readonly losses?: readonly Loss[] }
-  | { readonly kind: 'expired' }
+  | { readonly kind: 'deletion'; readonly record: ImportDeletion }
   | { readonly kind: 'problem'; readonly problem: string }
 
 const valueMembers = ['value', 'value64', 'contentType', 'ttl', 'expiresAtMs']
-const recordMembers = ['key', 'key64', ...valueMembers, 'etag', 'siblings']
+const recordMembers = ['key', 'key64', ...valueMembers, 'etag', 'siblings', 'deleted']
 /** Deeper nesting is refused before JSON.parse runs. DynamoDB has 32 levels, and its JSON two for each. */
 const depthMax = 72
 
@@ -239,6 +244,11 @@ export function nativeRecordOf(record: JsonRecord, nowMs: number): ParsedRecord 
   const wrong = keyProblem(keyBytes)
   if (wrong !== undefined) return problem(wrong)
 
+  if ('deleted' in members) {
+    if (members['deleted'] === true && Object.keys(members).length === 2)
+      return { kind: 'deletion', record: { key: keyBytes, reason: 'deleted' } }
+    return problem('a deletion has only its key and "deleted":true; remove "deleted" to store a value')
+  }
   if (!Array.isArray(siblings)) return problem('siblings is not a list')
   const live: ImportValue[] = []
   for (const value of [valueIn(members, text), ...siblings.map(siblingIn)]) {
@@ -246,15 +256,18 @@ export function nativeRecordOf(record: JsonRecord, nowMs: number): ParsedRecord 
     if ((value.expiresAtMs ?? Number.POSITIVE_INFINITY) > nowMs) live.push(value)
   }
   const [winner, ...others] = live
-  if (winner === undefined) return { kind: 'expired' }
+  if (winner === undefined) return { kind: 'deletion', record: { key: keyBytes, reason: 'expired' } }
   return { kind: 'record', record: { key: keyBytes, ...winner, siblings: others.length === 0 ? undefined : others } }
 }
 
-/** Formats an NDJSON line, including its newline. The context is omitted, because it is valid only in this cluster. */
+/**
+ * Formats an NDJSON line, including its newline. Without values, it is a deletion. The context is
+ * omitted, because it is valid only in this cluster.
+ */
 export function exportLine(key: Uint8Array, [winner, ...others]: readonly PlainValue[]): string {
   const row = (stored: PlainValue | undefined): Record<string, unknown> =>
     stored === undefined
-      ? {}
+      ? { deleted: true }
       : { ...valueMember(stored.value), contentType: stored.contentType, expiresAtMs: stored.expiresAtMs }
   const siblings = others.length === 0 ? {} : { siblings: others.map(row) }
   return `${JSON.stringify({ ...keyMember(key), ...row(winner), ...siblings })}\n`

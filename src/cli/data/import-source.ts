@@ -19,6 +19,8 @@ export type SkipReason =
 /** One item of a source. The text of a problem says where it is. */
 export type SourceItem =
   | ParsedRecord
+  /** A key of Redis that vanished while it was read. */
+  | { readonly kind: 'expired' }
   | { readonly kind: 'skipped'; readonly reason: SkipReason; readonly key: Uint8Array }
   /** An item that an earlier import has stored. */
   | { readonly kind: 'done'; readonly key: Uint8Array | undefined }

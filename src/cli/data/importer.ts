@@ -5,7 +5,8 @@
  *   order, and a batch waits for earlier ones that share a key with it.
  * - When the client has given up a record, it is retried only if it was not written and can be
  *   retried. In a restore, it is also retried if its outcome is unknown.
- * - Every record is a put, also a counter of a merging bucket. So a repeat never adds to it.
+ * - Every record is a put or a delete, also a counter of a merging bucket. So a repeat never adds
+ *   to it.
  * - If the server fails as a whole, no more records are sent. `resumeAfter` is the number of
  *   leading records that need not be sent again.
  * - Memory is bounded: at most `concurrency` batches plus the one being filled, each of at most
@@ -17,7 +18,7 @@ import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import { writtenOf } from '../../client/api/results.ts'
 import { StoreOperation, type Transport, type WriteRequest } from '../../client/api/transport.ts'
 import type { HttpClient } from '../../client/http-client.ts'
-import type { ImportRecord, ImportValue } from './import-record.ts'
+import type { ImportDeletion, ImportRecord, ImportValue } from './import-record.ts'
 
 /** Maximum size of a batch. It is large enough to share a sync, and small enough to run several at once. */
 const batchRecordsDefault = 250
@@ -30,9 +31,12 @@ const retryPauseMs = { first: 50, max: 2_000 } as const
 /** Errors that concern only one record. */
 const recordErrors: readonly ErrorCode[] = ['VALUE_TOO_LARGE', 'VERSION_SET_TOO_LARGE', 'TOO_MANY_SIBLINGS']
 
-type Pending = { readonly ordinal: number; readonly name: string; readonly record: ImportRecord }
+type ImportWrite = ImportRecord | ImportDeletion
+type Pending = { readonly ordinal: number; readonly name: string; readonly record: ImportWrite }
 
-function sizeOfRecord({ key, value, siblings = [] }: ImportRecord): number {
+function sizeOfRecord(record: ImportWrite): number {
+  if ('reason' in record) return record.key.length
+  const { key, value, siblings = [] } = record
   return siblings.reduce((sum, sibling) => sum + sibling.value.length, key.length + value.length)
 }
 
@@ -43,6 +47,7 @@ function siblingsDropped(bucketKind: string): SunwiseError {
 
 /** The results so far. */
 export type ImportCounts = {
+  /** Without deletions. */
   stored: number
   /** Certainly not written. */
   failed: number
@@ -67,7 +72,7 @@ export type ImporterOptions = {
    */
   readonly isRestore?: boolean
   /** Called once per record, in any order. `error` is undefined if the record was stored. */
-  readonly onResult?: (ordinal: number, record: ImportRecord, error: SunwiseError | undefined) => void
+  readonly onResult?: (ordinal: number, record: ImportWrite, error: SunwiseError | undefined) => void
 }
 
 /** An import. Call `add` for each record in order, then `finish`. */
@@ -102,10 +107,10 @@ export class Importer {
   }
 
   /** Adds a record. Waits if too many batches are running. @throws SunwiseError if the server failed as a whole */
-  async add(ordinal: number, record: ImportRecord): Promise<void> {
+  async add(ordinal: number, record: ImportWrite): Promise<void> {
     const name = Buffer.from(record.key).toString('latin1')
     const bytes = sizeOfRecord(record)
-    const isAlone = record.siblings !== undefined
+    const isAlone = 'value' in record && record.siblings !== undefined
     if (isAlone || this.#buildingBytes + bytes > batchBytes) await this.#flush()
     this.#check()
     this.#unsettled.add(ordinal)
@@ -202,9 +207,15 @@ export class Importer {
   /** Returns one result per record, undefined for success. Rejects if the whole request failed. */
   async #request(batch: readonly Pending[]): Promise<(SunwiseError | undefined)[]> {
     const { record } = batch[0]!
-    if (batch.length > 1 || (record.value.length <= singleBytes && record.siblings === undefined)) {
-      const operations = batch.map(
-        ({ record }) => new StoreOperation('put', record.key, record.value, this.#writeOf(record)),
+    if (
+      batch.length > 1 ||
+      'reason' in record ||
+      (record.value.length <= singleBytes && record.siblings === undefined)
+    ) {
+      const operations = batch.map(({ record }) =>
+        'reason' in record
+          ? new StoreOperation('delete', record.key, undefined, {})
+          : new StoreOperation('put', record.key, record.value, this.#writeOf(record)),
       )
       const results = await this.#transport.batch(operations, this.#shared)
       this.isDegraded ||= results.some((result) => 'response' in result && result.response.receipt.degraded)
@@ -255,7 +266,7 @@ export class Importer {
 
   #settle(pending: Pending, error: SunwiseError | undefined): void {
     if (error === undefined) {
-      this.counts.stored++
+      if ('value' in pending.record) this.counts.stored++
       this.counts.bytes += sizeOfRecord(pending.record)
     } else if (error.outcome === 'none') this.counts.failed++
     else this.counts.unknown++

@@ -6,13 +6,18 @@
  * A partition of a strong bucket may have to be read again
  * (buckets/strong/whole-transaction-scan.ts). So a segment that has written a part of one keeps the
  * sink until its end, and can take that part back.
+ *
+ * With a comparison, the pages have hashed rows, and the sink gets only the changes. The new
+ * inventory is written, marked and taken back together with the sink.
  */
 import { setTimeout as delay } from 'node:timers/promises'
+import { noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { visitRows } from '../../cluster/bulk/rows.ts'
 import { firstScanWindow, type ScanCursor } from '../../cluster/bulk/scan-cursor.ts'
 import { EntryReader } from '../../engine/storage/page-entries.ts'
 import { partitionOfKey } from '../../model/slots.ts'
+import { type Comparison, type KeySpan, spansBetween, withoutGaps } from './comparison.ts'
 import type { ExportCounts, RowSink } from './exporter.ts'
 
 /** Maximum number of times that one partition is read again. */
@@ -34,18 +39,22 @@ export type ScanSegment = {
   readonly fetch: (cursor: ScanCursor) => Promise<FetchedRows>
 }
 
-export type ScanPlan = { readonly segments: readonly ScanSegment[]; readonly concurrency: number }
+export type ScanPlan = {
+  readonly segments: readonly ScanSegment[]
+  readonly concurrency: number
+  readonly comparison?: Comparison | undefined
+}
 
 /**
  * Writes all rows, and ends the sink. Those of a strong bucket show whole transactions only, unless
  * `counts.isStale` is set.
  */
 export async function exportRows(
-  { segments, concurrency }: ScanPlan,
+  { segments, concurrency, comparison }: ScanPlan,
   sink: RowSink,
   counts: ExportCounts,
 ): Promise<void> {
-  const shared: Shared = { sink, counts, concurrency, errors: [], isFree: Promise.resolve() }
+  const shared: Shared = { sink, counts, concurrency, comparison, errors: [], isFree: Promise.resolve() }
   const waiting = segments.values()
   const work = async (): Promise<void> => {
     for (const segment of waiting) if (shared.errors.length === 0) await new SegmentExport(segment, shared).run()
@@ -65,6 +74,7 @@ type Shared = {
   readonly sink: RowSink
   readonly counts: ExportCounts
   readonly concurrency: number
+  readonly comparison: Comparison | undefined
   readonly errors: unknown[]
   /** Resolves when all segments that wait for the sink have had their turn. */
   isFree: Promise<void>
@@ -113,15 +123,18 @@ class SegmentExport {
     // The undo log of an unfinished partition would fill up during a pause.
     const isUrgent = page.isStrong && page.next?.after !== undefined
     if (page.isCongested && !isUrgent) await delay(Math.min(pauseMs, pauseMsMax))
-    return page
+    return this.#shared.comparison === undefined ? page : { ...page, next: withoutGaps(cursor, page.next) }
   }
 
   async #write(start: ScanCursor, { rows, next, listed, isDegraded, isStrong }: FetchedRows): Promise<void> {
-    const { sink, counts, errors } = this.#shared
+    const { sink, counts, errors, comparison } = this.#shared
+    comparison?.checkCurrent(isDegraded)
     const unfinished = isStrong && next?.after !== undefined ? next.partitions[0] : undefined
     const finalBytes = unfinished === undefined ? rows.length : startOfPartition(rows, unfinished)
-    const writeFinal = await this.#encode(rows.subarray(0, finalBytes))
-    const writeUnfinished = await this.#encode(rows.subarray(finalBytes))
+    const spans = spansBetween(start, next)
+    const finalSpans = unfinished === undefined ? spans.length : spans.length - 1
+    const writeFinal = await this.#prepare(rows.subarray(0, finalBytes), spans.slice(0, finalSpans))
+    const writeUnfinished = await this.#prepare(rows.subarray(finalBytes), spans.slice(finalSpans))
     await this.#acquireSink()
     // A segment that has failed may have left a part of a partition, which must not become final.
     if (errors.length > 0) return
@@ -130,11 +143,26 @@ class SegmentExport {
     if (this.#marked === undefined || unfinished !== start.partitions[0]) {
       await writeFinal()
       await sink.mark()
+      comparison?.inventory?.mark()
       this.#marked = unfinished === undefined ? undefined : { ...counts }
     }
     counts.listed += listed
     if (unfinished === undefined) this.#releaseSink()
     else await writeUnfinished()
+  }
+
+  /** Returns the function that writes a part of a page, or its changes. */
+  async #prepare(rows: Uint8Array, spans: readonly KeySpan[]): Promise<() => Promise<void>> {
+    const { comparison } = this.#shared
+    if (comparison === undefined) return await this.#encode(rows)
+    const changes = comparison.changes(rows, spans)
+    const writeFirst = await this.#encode(changes.next().value ?? noBytes)
+    return async () => {
+      await writeFirst()
+      // One page may stand for any number of deletions, so the others are built one at a time.
+      for (const further of changes) await (await this.#encode(further))()
+      comparison.inventory?.add(rows)
+    }
   }
 
   /** Returns the function that writes and counts the rows. */
@@ -145,7 +173,8 @@ class SegmentExport {
     return () => {
       counts.bytes += bytes
       visitRows(rows, (_, values) => {
-        counts.records++
+        if (values.length === 0) counts.deletions++
+        else counts.records++
         if (values.length > 1) counts.withSiblings++
         for (const { value } of values) counts.largestValueBytes = Math.max(counts.largestValueBytes, value.length)
       })
@@ -156,7 +185,7 @@ class SegmentExport {
   /** Takes back the rows of an interrupted partition, and returns the cursor at its start. Throws other errors. */
   async #restart({ partitions }: ScanCursor, error: Error): Promise<ScanCursor> {
     if (!(error instanceof SunwiseError) || error.code !== 'LIST_INTERRUPTED') throw error
-    const { sink, counts } = this.#shared
+    const { sink, counts, comparison } = this.#shared
     const partition = partitions[0]!
     const times = this.#restarted.partition === partition ? this.#restarted.times + 1 : 1
     this.#restarted = { partition, times }
@@ -164,6 +193,7 @@ class SegmentExport {
       const message = `${error.message.replace(/\. Read the partition again$/, '')}. Run the command again`
       throw new SunwiseError(error.code, message, { cause: error })
     }
+    if (this.#marked !== undefined) comparison?.inventory?.rewind()
     // Keep the sink, because the new undo log could be lost too while this segment waits for it.
     Object.assign(counts, this.#marked)
     return { partitions, window: 1 }

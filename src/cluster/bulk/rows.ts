@@ -5,24 +5,25 @@
  * Little-endian, without gaps:
  *
  *   page    row*, ascending by partition, and within it by key
- *   row     | size of the key u16 | size of all its values u32 | key | value+, the winner first |
+ *   row     | size of the key u16 | size of all its values u32 | key | value*, the winner first |
  *   value   | expiry in wall time u64, or 0 | type | size u32 | bytes |
  *   type    | code u8 (model/versions/content-types.ts) |  or  | 1 u8 | size u32 | ASCII |
  *
  * Only a row of an available bucket can have several values, its siblings. A row of a merging
  * bucket has the counter, set or map that a get returns, and not its state. A row of a strong
- * bucket has no ETag.
+ * bucket has no ETag. A row without values is a **deletion** of its key. Scans return none, but
+ * incremental backups and exports of changes have them.
  *
  * After any change, raise the version in `rowsContentType` and that of backups. rows.test.ts has
  * the golden vector.
  */
 
 import { AsciiStringCache } from '../../base/ascii-string-cache.ts'
-import { ByteReader, type ByteWriter, plainBytes } from '../../base/bytes.ts'
+import { ByteReader, type ByteWriter, noBytes, plainBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { compareKeys } from '../../engine/shard/key-range.ts'
-import { EntryReader } from '../../engine/storage/page-entries.ts'
+import { EntryReader, writeEntry } from '../../engine/storage/page-entries.ts'
 import type { RowValue } from '../../model/requests.ts'
 import { ContentTypes, contentTypeCodeOf, contentTypeSpelledOut } from '../../model/versions/content-types.ts'
 
@@ -64,18 +65,23 @@ export function writeRow(writer: ByteWriter, key: Uint8Array, values: readonly R
   }
 }
 
+/** Appends the row that deletes a key. */
+export function writeDeletion(writer: ByteWriter, key: Uint8Array): void {
+  writeEntry(writer, key, 0, key.length, noBytes)
+}
+
 /** Returns views of the values of the current row, or undefined if it is malformed. */
 function valuesOfRow(rows: Uint8Array, { keyEnd, end }: EntryReader): RowValue[] | undefined {
   const reader = new ByteReader(rows, keyEnd, end)
   const values: RowValue[] = []
-  do {
+  while (reader.remaining > 0 && !reader.failed) {
     const expiresAtMs = reader.u64() || undefined
     const code = reader.u8()
     const contentType =
       code === contentTypeSpelledOut ? reader.text(texts, Limits.contentTypeBytesMax) : ContentTypes[code]
     if (contentType === undefined) return undefined
     values.push({ value: reader.view(), contentType, expiresAtMs })
-  } while (reader.remaining > 0 && !reader.failed)
+  }
   return reader.failed ? undefined : values
 }
 

@@ -12,7 +12,7 @@ import { BackupWriter } from '../../../src/cli/backup/backup-writer.ts'
 import { streamSink } from '../../../src/cli/data/exporter.ts'
 import { writeRow } from '../../../src/cluster/bulk/rows.ts'
 import { fc } from '../../support/property.ts'
-import { partsOf } from './backup-parts.ts'
+import { lastChecksumOf, partsOf } from './backup-parts.ts'
 import { settings } from './fake-member.ts'
 
 const gone = { ...settings, name: 'gone' }
@@ -116,7 +116,7 @@ test('The golden vector of version 3 is read, also one byte at a time', async ()
       header,
       sections: ['default', 'gone discarded'],
       records: Buffer.from(rows.join('')),
-      manifest: { ...start, ...trailer, bytes: golden.length },
+      manifest: { ...start, ...trailer, bytes: golden.length, checksum: lastChecksumOf(golden) },
     })
 })
 
@@ -125,6 +125,46 @@ test('The writer writes the golden vector, apart from the choices of zstd', asyn
   const contentOf = (stream: Buffer) => framesOf(stream).map(([kind, bytes]) => `${kind} ${zstdDecompressSync(bytes)}`)
   assert.deepEqual(contentOf(written), contentOf(golden))
   for (const stream of [written, golden]) assert.deepEqual(forge(framesOf(stream)), stream)
+})
+
+/** Version 4, an increment of `golden`. Every later release must read these bytes. */
+const goldenIncrement = Buffer.from(
+  [
+    'U1dCQUNLVVAEAAAAOykn5mdJkVyG9EBeX/v3OFMw2xoY60QvRdoHXJpiWGQBDAEAACi1L/0ASB0IABaUPCJAa6sDeAjGFXLrIrHSlJIoZWwgyAaj',
+    'KR//8f+jjxgVRXFBMQAwADMAetm8oGY64hlbLyNLA7kKR4s+wlY78GDrVc0xcDx6oq5fBBxhyyPkcRK9VCzu5aj+CDLhNZeavL5Vc8yldW0Ze71D',
+    'PW7Z5IPq6Pzg9Q5HX8wIZ8P18ejt5jJe1/Ni3x8HAQXMaHI61RB48B2xdMv0rd1UqLaADfDgO2IUJNE3ViG5HQE83TJc95Fz8+kd3VxLG+c6eg9X',
+    'EmZhzIwtyKZEwpue5TROgzC1D8Pwox4kodZq2JIYRFJWaZQlMVsSxohd6nqWm44QHhoBBACqM0O4kBLomdECgAFtbbWw4o+t9I0Px9rDFSItfhAX',
+    '2V1e/ahwH/bIS2bEygKUAAAAKLUv/QBIXQQAosofHYCnaQPI3dgiKxZJ3xu0m8joYhoHfKT/SwNFkzACCbdpqK4QXILbeZQBTXpzm4bqyNnEwSNx',
+    'gCa9ATgUDHXFiD1eBK7TkmS+yWytL4yJhSFt3HwLFLPAfZ0PJsrCEi2x15ejx4ur6dz8NL1+cPOjkdQGryM352xDZ7x+h+kRAgIAcCEF6GxGAaJ3',
+    'CxdNPbiSo5GGbA4KHKlHn/gXOlbIVBkigDxQd5gKAxAAAAAotS/9AEg5AAABAAAAAABhBfe2x33bUlwwo8zwGw3O+9uH8PxbR01RT/xxVpHEo60F',
+    'dwEAACi1L/0ASHULAKbdUyNAqTYHeGi+rWyei4XpN9kdjTxKZ4opKUr6v5nBod6oKIoLAkYASgBIAPpJZI2lhdF6vhuOtcT6+qhYg1raxjay10+U',
+    '49is3VPPs3vXJzz/iOCLEK6Hz8cWLcTren6sO0XfDcdi5D5loe/IBypKpwST9Fz0BrG5Abc9F30v+BTDJ7eNBc2eb22vX8vwWZEQcIR11JREwD33',
+    '5G4L6VlskUKxx4sA7rnn0yyMXrKK5jgJ4KhtpMX4bC1yAQtyR89DvFTaBOJgKDxOwyzXL3bKQt+OD158MiqHXO/oHVjwJXQv5Nla5PKOPdZez+3B',
+    '53ftQt+QO3oyKoy+3WORG6/nQd8cA5U3zONAzBDkLJsQDG9KrIPhYFggtYnn4YRKLAi1lgFy0lNIzTaGxkkMOQzEhV3qeu5NT0bljusdvY4no29F',
+    'BFgcl6Fyj0UIg6p5Pb8BCQC2QCtAMKZ2339sIe5QxKCyUJ15w4VorLMZBUO1JryjFxYCxvddQWEYzBLOCkdCnn2RRlPfr2nrlBuEnAEAAA==',
+  ].join(''),
+  'base64',
+)
+
+test('The golden vector of an increment is written and read, also after its full backup', async () => {
+  const base = lastChecksumOf(golden)
+  const records = Buffer.from('01000000000061', 'hex')
+  const buckets = [{ ...trailer.buckets[0], records: 0, largestValueBytes: 0, bytes: 7, deletions: 1 }]
+  const chunks: Uint8Array[] = []
+  const writer = await BackupWriter.begin(
+    streamSink(async (bytes) => void chunks.push(bytes)),
+    { ...header, base },
+  )
+  await (await (await writer.beginBucket(settings)).encode(records)).write()
+  await writer.end({ ...trailer, buckets })
+  const contentOf = (stream: Buffer) => framesOf(stream).map(([kind, bytes]) => `${kind} ${zstdDecompressSync(bytes)}`)
+  assert.deepEqual(contentOf(Buffer.concat(chunks)), contentOf(goldenIncrement))
+  assert.deepEqual(forge(framesOf(goldenIncrement), 4), goldenIncrement)
+  assert.deepEqual((await read([goldenIncrement])).records, records)
+
+  using full = await BackupReader.open(Readable.from([golden, goldenIncrement]), 'of the test')
+  assert.equal((await full.end()).checksum, full.increment?.header.base)
+  assert.partialDeepStrictEqual(await full.increment!.end(), { base, buckets, bytes: goldenIncrement.length })
 })
 
 test('A record may be larger than a frame, and is compressed (slow)', async () => {

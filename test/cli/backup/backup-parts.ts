@@ -5,3 +5,6 @@ export function partsOf(stream: Buffer): Buffer[] {
     parts.push(stream.subarray(at, at + 5 + stream.readUInt32LE(at + 1) + 32))
   return [...parts, stream.subarray(-4)]
 }
+
+/** Returns the checksum of the trailer, in hexadecimal. */
+export const lastChecksumOf = (stream: Buffer): string => partsOf(stream).at(-2)!.subarray(-32).toString('hex')

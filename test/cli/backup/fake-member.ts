@@ -1,7 +1,12 @@
 /** A server with enough of a cluster member's API for a backup and a restore. */
 import type { ServerResponse } from 'node:http'
-import { visitRows } from '../../../src/cluster/bulk/rows.ts'
+import { ByteWriter } from '../../../src/base/bytes.ts'
+import { hashedRowsContentType } from '../../../src/cluster/bulk/hashed-rows.ts'
+import { compareRows, visitRows, writeRow } from '../../../src/cluster/bulk/rows.ts'
+import { decodeScanCursor } from '../../../src/cluster/bulk/scan-cursor.ts'
+import { partitionOfKey } from '../../../src/model/slots.ts'
 import { type FakeRequest, FakeServer } from '../../client/fake-server.ts'
+import { hashedRowsOf } from '../../support/changes.ts'
 
 export const settings = {
   name: 'default',
@@ -59,11 +64,38 @@ export async function startMember(keys: number, clusterId = 'c1') {
     }
     const document = documents[request.path]
     if (document === undefined)
-      return (await member.onData?.(request, response)) || writeRows(server, request, response)
+      return (
+        (await member.onData?.(request, response)) ||
+        scanChanges(server, request, response) ||
+        writeRows(server, request, response)
+      )
     response.end(JSON.stringify(document))
     return true
   }
   return member
+}
+
+/** Serves `POST /v1/changed-rows`, with one page for each segment. */
+function scanChanges(server: FakeServer, { path, query, body }: FakeRequest, response: ServerResponse): boolean {
+  if (!path.startsWith('/v1/changed-rows/')) return false
+  const bucket = server.buckets.get(path.split('/')[3]!)
+  if (bucket === undefined) return Boolean(FakeServer.problem(response, 'BUCKET_NOT_FOUND'))
+  const { partitions } = decodeScanCursor(Buffer.from(query.get('cursor')!, 'base64url'))!
+  const prefix = Buffer.from(query.get('prefix64') ?? '', 'base64url').toString()
+  const found = [...bucket]
+    .filter(([name]) => name.startsWith(prefix))
+    .map(([name, values]) => ({ key: Buffer.from(name), partition: partitionOfKey(Buffer.from(name)), values }))
+    .filter(({ partition }) => partitions.includes(partition))
+  const rows = new ByteWriter()
+  for (const { key, values } of found.sort(compareRows))
+    writeRow(
+      rows,
+      key,
+      values.map((value) => ({ expiresAtMs: undefined, ...value })),
+    )
+  response.setHeader('sunwise-bucket', `available siblings ${server.bucketId}`)
+  response.setHeader('content-type', hashedRowsContentType).end(hashedRowsOf(rows.written, body))
+  return true
 }
 
 /** Serves `POST /v1/rows`, and refuses each key that has siblings. */
@@ -77,6 +109,8 @@ function writeRows({ buckets }: FakeServer, { method, path, body }: FakeRequest,
     else buckets.get(path.split('/')[3]!)!.set(Buffer.from(key).toString('latin1'), stored)
     count++
   })
-  response.end(JSON.stringify({ loaded: 0, put: count - refused.rows.length, expired: 0, failures: [refused] }))
+  response.end(
+    JSON.stringify({ loaded: 0, put: count - refused.rows.length, deleted: 0, expired: 0, failures: [refused] }),
+  )
   return true
 }

@@ -23,13 +23,14 @@ async function send(
     return {
       loaded: 0,
       put: keys.length,
+      deleted: 0,
       expired: 0,
       isCongested: false,
       failures: [],
       ...(await respond(keys, timeoutMs)),
     }
   }
-  const counts = { stored: 0, expired: 0 }
+  const counts = { stored: 0, deleted: 0, expired: 0 }
   const sender = new RowSender({
     post,
     patienceMs: 60_000,

@@ -76,11 +76,22 @@ test('parseImportRecord() reads text, bytes, JSON, expiry', () => {
   assert.equal(parseRecord('{"key":"a","value":"b","ttl":"5m"}').ttlMs, 300_000)
   assert.equal(parseRecord('{"key":"a","value":"b","ttl":"7ms"}').ttlMs, 7)
   assert.equal(parseRecord('{"key":"a","value":"b","expiresAtMs":null,"ttl":null,"etag":"x"}').ttlMs, undefined)
-  assert.deepEqual(parse(`{"key":"a","value":"b","expiresAtMs":${nowMs}}`), { kind: 'expired' })
+  assert.deepEqual(parse(`{"key":"a","value":"b","expiresAtMs":${nowMs}}`), {
+    kind: 'deletion',
+    record: { key: Buffer.from('a'), reason: 'expired' },
+  })
   for (const wrong of [0, 1, -1, nowMs / 1000 - 60, nowMs / 1000 + 60, nowMs * 1000]) {
     const parsed = parse(`{"key":"a","value":"b","expiresAtMs":${wrong}}`)
     assert.match(parsed.kind === 'problem' ? parsed.problem : parsed.kind, /it must be milliseconds since 1970/)
   }
+})
+
+test('parseImportRecord() reads the deletion that exportLine() writes, and refuses one with other fields', () => {
+  const key = Buffer.of(255)
+  assert.equal(exportLine(key, []), '{"key64":"_w","deleted":true}\n')
+  assert.deepEqual(parse(exportLine(key, [])), { kind: 'deletion', record: { key, reason: 'deleted' } })
+  for (const rest of ['true,"value":"b"', 'false,"value":"b"', 'false', '"true"'])
+    assert.match(JSON.stringify(parse(`{"key":"a","deleted":${rest}}`)), /a deletion has only its key/)
 })
 
 test('parseImportRecord() keeps the siblings that have not expired, even if the winner has', () => {
@@ -199,7 +210,7 @@ test('parseImportRecord() never throws, whatever the line', () => {
   fc.assert(
     fc.property(fc.array(pieces, { maxLength: 30 }), (parts) => {
       const parsed = parse(parts.join(''))
-      assert.ok(['record', 'problem', 'expired'].includes(parsed.kind))
+      assert.ok(['record', 'problem', 'deletion'].includes(parsed.kind))
       assert.ok(['record', 'problem'].includes(parse(parts.join(''), 'key').kind))
     }),
     { numRuns: 5_000 },

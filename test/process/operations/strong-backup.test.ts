@@ -101,6 +101,52 @@ for (const nodes of [1, 3]) {
   })
 }
 
+test('Under transfers and a change of the leader, each full backup with its increment keeps the sum (nightly)', {
+  timeout: 300_000,
+}, async (t) => {
+  const root = temporaryDirectory(t)
+  await using held = new AsyncDisposableStack()
+  const servers = [...(await startThree(held, root))]
+  const endpoints = servers.map(endpointOf)
+  const bank = held.use(connect({ endpoints, timeoutMs: 30_000 })).bucket('strong')
+  await bank.batch(Array.from({ length: accounts }, (_, index) => ({ op: 'put', key: accountOf(index), value: 100 })))
+  for (let writer = 0; writer < writers; writer++) await transfer(bank, writer, 0)
+  let transfers = 0
+  await using load = new Load(writers, async (writer, count) => {
+    await transfer(bank, writer, count).catch((error) => assert.ok(error instanceof SunwiseError && error.retryable))
+    transfers++
+  })
+  const backups = join(root, 'backups')
+  const create = async (): Promise<void> => {
+    const before = transfers
+    await until('transfers run', () => transfers > before + 20)
+    await succeed(`backup create ${backups} --incremental --endpoint ${endpoints.join()} --timeout 30s`)
+  }
+  await create()
+  // Each node is paused in turn, so the leader is among them.
+  for (const server of servers) {
+    server.signal('SIGSTOP')
+    const before = transfers
+    await until('transfers go on without the node', () => transfers > before + 20)
+    server.signal('SIGCONT')
+    await create()
+  }
+  await load.stop()
+  for (const server of servers) await server.kill()
+
+  for (const number of [2, 3, 4]) {
+    const server = await startAlone(held, join(root, `new${number}`))
+    const { errors } = await succeed(
+      `backup restore ${backups} --number ${number} --endpoint ${endpointOf(server)} --timeout 30s`,
+    )
+    assert.match(errors, /then \d+ changed keys/)
+    const store = held.use(connect({ endpoints: [endpointOf(server)], timeoutMs: 30_000 }))
+    const restored = await Array.fromAsync(store.bucket('strong').list(), (entry) => entry.json<number>())
+    assert.deepEqual([restored.length, sumOf(restored)], [accounts + writers, 100 * accounts + writers])
+    await server.kill()
+  }
+})
+
 test('Strong keys from a checkpoint stay writable, alone and in a new cluster, and ETags grow (nightly)', {
   timeout: 300_000,
 }, async (t) => {

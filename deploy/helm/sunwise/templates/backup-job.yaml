@@ -1,8 +1,12 @@
 {{- if .Values.backup.enabled -}}
 {{- $backup := .Values.backup -}}
+{{- $claim := $backup.incremental.claimName -}}
 {{- $name := printf "%s-backup" (include "sunwise.name" .) -}}
 {{- if not (and $backup.upload.image (trim $backup.upload.command)) -}}
 {{- fail "backup.enabled needs a place for the backups. Set backup.upload.image and backup.upload.command" -}}
+{{- end -}}
+{{- if and $claim (not (contains "BACKUP_NAME" $backup.upload.command)) -}}
+{{- fail "A restore must find the full backup of an increment. Store each as $BACKUP_NAME in backup.upload.command" -}}
 {{- end -}}
 {{- if gt (len $name) 52 -}}
 {{- fail (printf "The name %s of the CronJob has more than 52 characters. Choose a shorter release name" $name) -}}
@@ -36,12 +40,34 @@ spec:
           initContainers:
             - name: pipe
               {{- include "sunwise.container" . | nindent 14 }}
+              {{- if $claim }}
+              # Chooses the kind of backup, and tells both containers by its name. An inventory is
+              # called TIME.new until its full backup is stored, and TIME.inventory afterwards.
+              command:
+                - sh
+                - -ec
+                - |
+                  mkfifo -m 600 "$PIPE"
+                  cd "$INVENTORIES"
+                  rm -f ./*.new ./*.new.part
+                  now=$(date -u +%Y%m%dT%H%M%S)
+                  full=$(find . -maxdepth 1 -name '*.inventory' -mmin -{{ mul 60 (int $backup.incremental.fullAfterHours) }} | sort | tail -n 1)
+                  if [ -n "$full" ]; then name=$(basename "$full" .inventory).$now.increment; else name=$now.full; fi
+                  echo "$name" > "$PIPE.name"
+              {{- else }}
               command: [mkfifo, -m, "600", $(PIPE)]
+              {{- end }}
               env:
                 - { name: PIPE, value: /run/backup/pipe }
+                {{- if $claim }}
+                - { name: INVENTORIES, value: /var/lib/inventories }
+                {{- end }}
               resources: {{- toYaml $backup.resources | nindent 16 }}
               volumeMounts:
                 - { name: pipe, mountPath: /run/backup }
+                {{- if $claim }}
+                - { name: inventories, mountPath: /var/lib/inventories }
+                {{- end }}
           # Each script opens the pipe first. Whatever fails later closes it, and so ends the other one.
           containers:
             - name: backup
@@ -53,9 +79,20 @@ spec:
                   exec > "$PIPE"
                   login=$(tr -d '\r\n' < "$SECRETS/admin.txt")
                   export SUNWISE_USER="${login%%:*}" SUNWISE_PASSWORD="${login#*:}"
+                  {{- if $claim }}
+                  name=$(cat "$PIPE.name")
+                  case $name in
+                    *.full) exec sunwise backup create - --inventory "$INVENTORIES/${name%%.*}.new" ;;
+                    *) exec sunwise backup create - --since "$INVENTORIES/${name%%.*}.inventory" ;;
+                  esac
+                  {{- else }}
                   exec sunwise backup create -
+                  {{- end }}
               env:
                 - { name: PIPE, value: /run/backup/pipe }
+                {{- if $claim }}
+                - { name: INVENTORIES, value: /var/lib/inventories }
+                {{- end }}
                 - { name: SECRETS, value: /etc/sunwise }
                 - { name: SUNWISE_CA, value: /etc/sunwise/ca.crt }
                 - name: SUNWISE_ENDPOINT
@@ -64,6 +101,9 @@ spec:
               volumeMounts:
                 - { name: pipe, mountPath: /run/backup }
                 - { name: secrets, mountPath: /etc/sunwise, readOnly: true }
+                {{- if $claim }}
+                - { name: inventories, mountPath: /var/lib/inventories }
+                {{- end }}
             - name: upload
               image: {{ quote $backup.upload.image }}
               {{- include "sunwise.unprivileged" . | nindent 14 }}
@@ -73,10 +113,26 @@ spec:
                 - |
                   exec < "$PIPE"
                   if (set -o pipefail) 2> /dev/null; then set -o pipefail; fi
+                  {{- if $claim }}
+                  BACKUP_NAME=$(cat "$PIPE.name")
+                  export BACKUP_NAME
+                  (
+                  {{- end }}
                   {{- /* Kubernetes would replace $(NAME) and $$ in the script. It turns each $$ back into $. */}}
                   {{- $backup.upload.command | trim | replace "$" "$$" | nindent 18 }}
+                  {{- if $claim }}
+                  )
+                  case $BACKUP_NAME in *.full)
+                    cd "$INVENTORIES"
+                    mv "${BACKUP_NAME%.full}.new" "${BACKUP_NAME%.full}.inventory"
+                    for old in *.inventory; do [ "$old" = "${BACKUP_NAME%.full}.inventory" ] || rm "$old"; done
+                  esac
+                  {{- end }}
               env:
                 - { name: PIPE, value: /run/backup/pipe }
+                {{- if $claim }}
+                - { name: INVENTORIES, value: /var/lib/inventories }
+                {{- end }}
                 - { name: HOME, value: /tmp }
               {{- with $backup.upload.secretName }}
               envFrom:
@@ -87,7 +143,13 @@ spec:
               volumeMounts:
                 - { name: tmp, mountPath: /tmp }
                 - { name: pipe, mountPath: /run/backup }
+                {{- if $claim }}
+                - { name: inventories, mountPath: /var/lib/inventories }
+                {{- end }}
           volumes:
+            {{- if $claim }}
+            - { name: inventories, persistentVolumeClaim: { claimName: {{ quote $claim }} } }
+            {{- end }}
             - { name: pipe, emptyDir: {} }
             - { name: tmp, emptyDir: {} }
             - name: secrets

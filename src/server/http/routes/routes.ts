@@ -8,7 +8,7 @@ import { clusterRoutes } from './cluster-routes.ts'
 import { consoleRoutes } from './console-routes.ts'
 import { listRoute } from './list-route.ts'
 import { nodeRoutes } from './node-routes.ts'
-import { scanRoute } from './scan-route.ts'
+import { changedRowsRoute, scanRoute } from './scan-route.ts'
 import { transactionRoute } from './transaction-route.ts'
 import { userRoutes } from './user-routes.ts'
 import { valueRoutes } from './value-routes.ts'
@@ -33,7 +33,17 @@ const getOpenApi: Route = {
 }
 
 const routesByTag: Readonly<Record<string, readonly Route[]>> = {
-  keys: [...valueRoutes, listRoute, scanRoute, watchRoute, clearRoute, batchRoute, transactionRoute, writeRowsRoute],
+  keys: [
+    ...valueRoutes,
+    listRoute,
+    scanRoute,
+    changedRowsRoute,
+    watchRoute,
+    clearRoute,
+    batchRoute,
+    transactionRoute,
+    writeRowsRoute,
+  ],
   buckets: bucketRoutes,
   users: userRoutes,
   cluster: clusterRoutes,

@@ -29,10 +29,11 @@ export const writeRowsRoute: Route = {
   streamedBody: { [rowsContentType]: binary },
   responses: {
     200: jsonResponse(
-      'How many rows were stored as tables, were put, or had expired, and the indices of the others',
+      'How many rows were stored as tables, were put, were deletions, or had expired, and the indices of the others',
       whole({
         loaded: integer,
         put: integer,
+        deleted: integer,
         expired: integer,
         isCongested: flag,
         failures: listOf(whole({ problem: problemSchema, rows: listOf(integer) })),

@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { ByteWriter } from '../../../../src/base/bytes.ts'
 import { SunwiseError } from '../../../../src/base/errors.ts'
-import { rowsContentType, rowsWrittenMax } from '../../../../src/cluster/bulk/rows.ts'
+import { rowsContentType, rowsWrittenMax, writeDeletion } from '../../../../src/cluster/bulk/rows.ts'
 import { intentKeyOf } from '../../../../src/engine/shard/reserved-keys.ts'
 import { partitionOfKey } from '../../../../src/model/slots.ts'
 import { mergingContentType } from '../../../../src/model/versions/content-types.ts'
@@ -41,15 +42,19 @@ test('POST /v1/rows refuses a page with one faulty row, and writes none of it (s
   assert.equal(harness.router.writes, 0)
 })
 
-test('POST /v1/rows names the rows that have failed, and skips those that have expired', async () => {
+test('POST /v1/rows names the rows that have failed, and deletes the keys of those without live values', async () => {
   await using harness = await Harness.start()
   harness.router.nextError = new SunwiseError('OVERLOADED', 'Busy')
-  const page = pageOf([
-    ['{a}1', { expiresAtMs: Date.now() - 1 }],
-    ['{a}2', 'v'],
-    ['{a}3', 'w'],
-  ])
-  const { failures, ...counts } = await post(harness, page)
-  assert.deepEqual(counts, { httpStatus: 200, loaded: 0, put: 1, expired: 1, isCongested: false })
-  assert.partialDeepStrictEqual(failures, [{ problem: { code: 'OVERLOADED' }, rows: [1] }])
+  const page = new ByteWriter()
+  page.raw(
+    pageOf([
+      ['{a}1', 'v'],
+      ['{a}2', { expiresAtMs: Date.now() - 1 }],
+      ['{a}3', 'w'],
+    ]),
+  )
+  writeDeletion(page, Buffer.from('{a}4'))
+  const { failures, ...counts } = await post(harness, page.written)
+  assert.deepEqual(counts, { httpStatus: 200, loaded: 0, put: 1, deleted: 1, expired: 1, isCongested: false })
+  assert.partialDeepStrictEqual(failures, [{ problem: { code: 'OVERLOADED' }, rows: [0] }])
 })

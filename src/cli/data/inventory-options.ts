@@ -1,0 +1,47 @@
+/** The options `--since` and `--inventory`, which `export` and `backup create` share. */
+import { statSync } from 'node:fs'
+import { resolve } from 'node:path'
+import { SunwiseError } from '../../base/errors.ts'
+import { type CommandContext, textOption } from '../command-context.ts'
+import { InventoryReader } from './inventory-reader.ts'
+import { InventoryWriter } from './inventory-writer.ts'
+import { partOf } from './part-file.ts'
+
+/** The inventory to compare with, and the one to write. */
+export type Inventories = {
+  readonly since?: InventoryReader | undefined
+  readonly inventory?: InventoryWriter | undefined
+}
+
+/** Whether writing one of the files would replace the other. */
+function collide(a: string | undefined, b: string | undefined): boolean {
+  if (a === undefined || b === undefined) return false
+  if (resolve(a) === resolve(partOf(b)) || resolve(b) === resolve(partOf(a))) return true
+  const [first, second] = [a, b].map((file) => statSync(file, { bigint: true, throwIfNoEntry: false }))
+  if (first === undefined || second === undefined) return resolve(a) === resolve(b)
+  return first.dev === second.dev && first.ino === second.ino
+}
+
+/**
+ * Opens the files of both options, until the command ends. `output` is the file that the command
+ * writes besides, if any.
+ *
+ * @throws BAD_CONFIG, or the errors of `InventoryReader`
+ */
+export function inventoriesOf(context: CommandContext, output?: string): Inventories {
+  const [since, inventory] = [textOption(context, 'since'), textOption(context, 'inventory')]
+  if (since === '-' || inventory === '-')
+    throw new SunwiseError('BAD_CONFIG', 'An inventory cannot pass through a pipe. Name a file instead of "-"')
+  // The next export would not repeat the changes, even if their reader had failed to apply them.
+  if (collide(since, inventory)) {
+    const advice = 'Write the new inventory to another file, and rename it once the changes are applied'
+    throw new SunwiseError('BAD_CONFIG', `--since and --inventory both name "${since}". ${advice}`)
+  }
+  if (collide(output, since) || collide(output, inventory))
+    throw new SunwiseError('BAD_CONFIG', `Cannot use "${output}" as the output and as an inventory. Name two files`)
+  const { cleanup } = context
+  return {
+    since: since === undefined ? undefined : cleanup.use(new InventoryReader(since)),
+    inventory: inventory === undefined ? undefined : cleanup.use(new InventoryWriter(inventory)),
+  }
+}

@@ -1,0 +1,91 @@
+/** Deliberate bugs in incremental backups and exports of changes. */
+import type { Bug } from './bug.ts'
+
+const comparison = 'src/cli/data/comparison.ts'
+const directory = 'src/cli/backup/backup-directory.ts'
+const anyStates = {
+  file: 'test/cli/data/comparison.test.ts',
+  name: 'For any two states and any page boundaries, the first state with the changes equals the second',
+}
+const anyPair = {
+  file: 'test/cli/backup/increments.test.ts',
+  name: 'For any two states, a full backup and its increment restore the second, from files and from a pipe',
+}
+const inDirectory = (name: string) => ({ file: 'test/cli/backup/backup-directory.test.ts', name })
+const simulated = (name: string) => ({ file: 'test/sim/cluster/requests/changes.test.ts', name: `Changes: ${name}` })
+
+export const bugs: readonly Bug[] = [
+  {
+    name: 'misses the deletions after the last row of a partition',
+    patch: { file: comparison, find: 'isWithin(old.key, undefined, span.upTo)', replace: 'false' },
+    test: simulated('under all faults, a consumer ends with the siblings that a list shows'),
+  },
+  {
+    name: 'compares pages that have parts of transactions',
+    patch: {
+      file: 'src/buckets/strong/whole-transaction-scan.ts',
+      find: 'isUnchanged ? page.rows : this.#undo(page.rows, replaced, after)',
+      replace: 'page.rows',
+    },
+    test: simulated('under transfers and changes of leaders, every applied export keeps the sum'),
+  },
+  {
+    name: 'reports unchanged rows as changes',
+    patch: {
+      file: 'src/server/http/routes/row-hashing.ts',
+      find: "hash('sha256', bytes, 'binary')",
+      replace: "hash('sha256', rows, 'binary')",
+    },
+    test: simulated('under all faults, a consumer ends with the counters, sets and maps that a list shows'),
+  },
+  {
+    name: 'misses the deletions of a partition that a strong scan has skipped',
+    patch: { file: 'src/cli/data/scanner.ts', find: 'withoutGaps(cursor, page.next)', replace: 'page.next' },
+    test: anyStates,
+  },
+  {
+    name: 'keeps the keys of an interrupted partition in the inventory',
+    patch: { file: 'src/cli/data/scanner.ts', find: 'comparison?.inventory?.rewind()', replace: ';' },
+    test: anyStates,
+  },
+  {
+    name: 'holds all deletions of a page in memory',
+    patch: { file: comparison, find: 'changes.length < rowsPageBytes', replace: 'true' },
+    test: {
+      file: anyStates.file,
+      name: 'Memory does not grow with the keys of an inventory, even if all of them were deleted',
+    },
+  },
+  {
+    name: 'restores nothing for a row that has expired',
+    patch: {
+      file: 'src/buckets/row-writes.ts',
+      find: 'const isPlain =',
+      replace: 'if (row.values.length === 0 && !row.isDeletion) continue; $&',
+    },
+    test: {
+      file: anyPair.file,
+      name: 'A row that has expired deletes the older value of its full backup, or of the store',
+    },
+  },
+  {
+    name: 'keeps a bucket that was deleted before the increment',
+    patch: { file: 'src/cli/backup/restore-backup.ts', find: '!names.has(name)', replace: 'false' },
+    test: anyPair,
+  },
+  {
+    name: 'removes a full backup before its increments',
+    patch: {
+      file: directory,
+      find: 'for (const { number, full } of usable.toReversed()) {',
+      replace:
+        'for (const { number, full } of usable) { if (!kept.has(number)) await remove(pathOf(directory, number));',
+    },
+    test: inDirectory('A kill at any point leaves no increment without its full backup'),
+  },
+  {
+    name: 'removes the full backup of an increment that is being written',
+    patch: { file: directory, find: '[partPattern, backupPattern]', replace: '[backupPattern]' },
+    test: inDirectory('An increment and a command that prunes its full backup leave no increment alone, in any order'),
+  },
+]
