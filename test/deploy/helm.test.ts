@@ -263,7 +263,7 @@ describe('Helm chart (slow)', needsHelm, () => {
     assert.equal(endpointIn(render(...withBackup, 'backup.endpoint=https://kv')), 'https://kv')
   })
 
-  test('the backup job makes increments only of a full backup that was stored, and is not too old (slow)', async (t) => {
+  test('the backup job makes increments only of a full backup that was stored, and is not too old', async (t) => {
     await using member = await startMember(1)
     const directory = temporaryDirectory(t)
     const folders = ['pipe', 'inventories', 'secrets', 'stored'].map((name) => join(directory, name))

@@ -50,6 +50,9 @@ export const inventoryTrailerShape = v.object({
 
 export type InventoryTrailer = Infer<typeof inventoryTrailerShape>
 
+export const versionIn = (preamble: Uint8Array): number => new ByteReader(preamble, inventoryMagic.length).u32()
+export const trailerBytesIn = (footer: Uint8Array): number => new ByteReader(footer).u32()
+
 export function encodeBlockHead(previous: number, size: number): Uint8Array {
   const writer = new ByteWriter(InventoryBytes.blockHead)
   writer.u48(previous)

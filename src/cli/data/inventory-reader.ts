@@ -4,7 +4,7 @@
  */
 import { createHash } from 'node:crypto'
 import { closeSync, fstatSync, openSync, readSync, statSync } from 'node:fs'
-import { ByteReader, noBytes } from '../../base/bytes.ts'
+import { noBytes } from '../../base/bytes.ts'
 import { otherFormat, SunwiseError } from '../../base/errors.ts'
 import { tryParseJson } from '../../base/json.ts'
 import { problemOf } from '../../base/shape.ts'
@@ -21,6 +21,8 @@ import {
   inventoryPreamble,
   inventoryTrailerShape,
   inventoryVersion,
+  trailerBytesIn,
+  versionIn,
 } from './inventory-format.ts'
 
 const chunkBytes = 1024 * 1024
@@ -85,10 +87,9 @@ export class InventoryReader {
     for (let start = 0; start < checksumStart; start += chunk.length)
       checksum.update(this.#fill(chunk.subarray(0, checksumStart - start), start))
     if (!checksum.digest().equals(this.#read(checksumStart, InventoryBytes.checksum))) throw this.#damaged()
-    const u32At = (start: number): number => new ByteReader(this.#read(start, 4)).u32()
-    const version = u32At(inventoryMagic.length)
+    const version = versionIn(this.#read(0, inventoryPreamble.length))
     if (version !== inventoryVersion) throw otherFormat(`the inventory "${this.file}"`, version, inventoryVersion)
-    const trailerBytes = u32At(trailerEnd)
+    const trailerBytes = trailerBytesIn(this.#read(trailerEnd, InventoryBytes.trailerSize))
     const trailer = tryParseJson(this.#read(trailerEnd - trailerBytes, trailerBytes).toString())
     if (problemOf(inventoryTrailerShape, trailer) !== undefined) throw this.#damaged()
     return trailer as InventoryTrailer

@@ -6,7 +6,7 @@ import { compareRows, visitRows, writeRow } from '../../../src/cluster/bulk/rows
 import { decodeScanCursor } from '../../../src/cluster/bulk/scan-cursor.ts'
 import { partitionOfKey } from '../../../src/model/slots.ts'
 import { type FakeRequest, FakeServer } from '../../client/fake-server.ts'
-import { hashedRowsOf } from '../../support/changes.ts'
+import { hashedRowsOf } from '../../support/rows.ts'
 
 export const settings = {
   name: 'default',

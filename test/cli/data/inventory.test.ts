@@ -8,8 +8,7 @@ import { type InventoryCursor, InventoryReader } from '../../../src/cli/data/inv
 import { InventoryWriter } from '../../../src/cli/data/inventory-writer.ts'
 import { partitionOfKey } from '../../../src/model/slots.ts'
 import { textOf, toBytes } from '../../support/bytes.ts'
-import { hashedRowsOf } from '../../support/changes.ts'
-import { rowsOfKeys } from '../../support/rows.ts'
+import { hashedRowsOf, rowsOfKeys } from '../../support/rows.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 
 const partition = partitionOfKey(toBytes('{a}'))

@@ -5,7 +5,7 @@ import { ByteWriter } from '../../../src/base/bytes.ts'
 import { HashedRowReader } from '../../../src/cluster/bulk/hashed-rows.ts'
 import { hashRows } from '../../../src/server/http/routes/row-hashing.ts'
 import { toHex } from '../../support/bytes.ts'
-import { hashedRowsOf } from '../../support/changes.ts'
+import { hashedRowsOf } from '../../support/rows.ts'
 import { pageOf } from './pages.ts'
 
 const hashOf = (row: Uint8Array): Buffer => hash('sha256', row, 'buffer').subarray(0, 16)

@@ -17,15 +17,14 @@ import type { ScanCursor } from '../../../../src/cluster/bulk/scan-cursor.ts'
 import type { ListPage } from '../../../../src/model/requests.ts'
 import { partitionOfKey } from '../../../../src/model/slots.ts'
 import { toBytes } from '../../../support/bytes.ts'
-import { applyRows, hashedRowsOf, type RowMap } from '../../../support/changes.ts'
-import { scanRequestOf } from '../../../support/rows.ts'
+import { applyRows, hashedRowsOf, type RowMap, scanRequestOf } from '../../../support/rows.ts'
 import type { ClusterSim } from '../cluster-sim.ts'
 import { graceMs } from '../workload.ts'
 
 /** What a consumer has after an export. `changes` counts the rows of that export. */
 export type Applied = { readonly map: RowMap; readonly inventory: string; readonly changes: number }
 
-const timeoutMs = 2000
+const timeoutMs = 1000
 const triesMax = 10
 
 export class ChangeExports {
@@ -47,7 +46,7 @@ export class ChangeExports {
   /** Exports until the faults are healed. */
   repeat(): void {
     const random = this.#random
-    this.#sim.events.after(random.fraction() * 500, () => {
+    this.#sim.events.after(random.fraction() * 200, () => {
       if (this.#sim.isHealed) return
       const base = this.applied.length > 0 && random.chance(1, 4) ? random.pick(this.applied) : this.applied.at(-1)
       this.#export(base, true, () => this.repeat())
@@ -112,7 +111,12 @@ export class ChangeExports {
         else sim.events.after(random.fraction() * 500, () => read(cursor))
       }
       sim.events.after(timeoutMs + graceMs, () => responded())
-      const request = scanRequestOf('', { cursor, limit: random.between(1, 12), r: 'each', timeoutMs })
+      const request = scanRequestOf('', {
+        cursor,
+        limit: random.between(1, random.pick([3, 12, 50])),
+        r: 'each',
+        timeoutMs,
+      })
       sim.anyServing()?.act((node) => {
         const bucket = node.bucket(sim.bucket.id)
         if (bucket !== undefined) node.router.scan(bucket, request, responded)

@@ -4,11 +4,11 @@ import { type TestContext, test } from 'node:test'
 import { ByteWriter } from '../../../../src/base/bytes.ts'
 import { writeEntry } from '../../../../src/engine/storage/page-entries.ts'
 import { expectCoverage } from '../../../runner/quotas.ts'
-import type { RowMap } from '../../../support/changes.ts'
 import { type Counts, sumOfCounts } from '../../../support/counts.ts'
-import { textsOfRows } from '../../../support/rows.ts'
+import { type RowMap, textsOfRows } from '../../../support/rows.ts'
 import { temporaryDirectory } from '../../../support/temporary-directory.ts'
-import { seeds } from '../../../tier.ts'
+import { isFullSize, seeds } from '../../../tier.ts'
+import { offsetsOf } from '../checkers/observer.ts'
 import { ClusterSim, type ClusterSimOptions } from '../cluster-sim.ts'
 import { faultKinds } from '../faults/fault-kinds.ts'
 import { mergingKeys } from '../merging/merging-workload.ts'
@@ -31,11 +31,24 @@ async function run(
   const counts: Counts[] = []
   for (const number of seeds(seedCount)) {
     const seed = `changes ${name} ${number}`
-    const sim = new ClusterSim({ seed, nodes: 4, operations: 400, faults: [], ...options })
+    const sim = new ClusterSim({
+      seed,
+      nodes: 4,
+      operations: 400,
+      clients: 8,
+      thinkMsMax: 300,
+      faultRate: 0.3,
+      faults: [],
+      ...options,
+    })
     const exports = new ChangeExports(sim, temporaryDirectory(t))
     try {
-      exports.repeat()
+      // A fault stalls most exports for seconds, so several run at once.
+      for (let count = 0; count < 6; count++) exports.repeat()
       assert.deepEqual(sim.run().violations, [])
+      // Healing leaves the clocks wrong, so the nodes would still disagree on what has expired.
+      const { most } = offsetsOf(sim.nodes)
+      for (const node of sim.nodes) node.jumpClock(most - node.offsetMs, 1)
       sim.pass(expiryMs)
       assert.deepEqual(exports.exportNow().map, exports.list())
       for (const { map } of exports.applied) check(map)
@@ -58,8 +71,10 @@ async function run(
       await Promise.all(exports.published)
       sim.dispose()
     }
-    counts.push(exports.counts)
+    counts.push(exports.counts, sim.faultCounts)
   }
+  t.diagnostic(`${name}: ${JSON.stringify(sumOfCounts(counts))}`)
+  if (isFullSize && options.sites === undefined) expectCoverage(t, sumOfCounts(counts), ['kill', 'moves', 'lostDisk'])
   return sumOfCounts(counts)
 }
 
