@@ -15,7 +15,7 @@ import { foundCluster } from '../found-cluster.ts'
 const page = readFileSync(join(import.meta.dirname, '../../../docs/recipes/sqlite-copy.md'), 'utf8')
 const script = /^```js\n(.*?)^```$/ms.exec(page)![1]!
 
-test('The SQLite table equals its bucket after writes, deletes, expiries, a killed script and a killed node (slow)', async (t) => {
+test('The SQLite table equals its bucket after writes, deletes, expiries, a killed script and a killed node (nightly)', async (t) => {
   const root = temporaryDirectory(t)
   await using held = new AsyncDisposableStack()
   const founders = [0, 1, 2].map((index) => ({ directory: join(root, `node${index}`), flags: ['--shards', '1'] }))

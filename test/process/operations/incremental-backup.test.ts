@@ -100,10 +100,12 @@ test('With 1 % of the keys changed, an increment has under 2 % of the size, and 
   const [backups, later] = [join(root, 'backups'), join(root, 'later')]
   await using held = new AsyncDisposableStack()
   const flags = ['--shards', '1', '--memory', '512mb']
-  const nodes = await foundCluster(
-    held,
-    [0, 1, 2].map((index) => ({ directory: join(root, `node${index}`), flags })),
-  )
+  const found = (name: string) =>
+    foundCluster(
+      held,
+      [0, 1, 2].map((index) => ({ directory: join(root, `${name}${index}`), flags })),
+    )
+  const nodes = await found('old')
   const endpoints = nodes.map(({ ready }) => ready.http)
   const connection = ['--endpoint', endpoints[0]!]
   const client = held.use(connect({ endpoints, timeoutMs: 30_000 }))
@@ -132,13 +134,15 @@ test('With 1 % of the keys changed, an increment has under 2 % of the size, and 
   assert.ok(increment.bytes < 0.02 * full.bytes)
   for (const node of nodes) await node.kill()
 
-  const digests: [number, bigint][] = []
-  for (const directory of [backups, later]) {
-    await using server = await ServerProcess.start(`${directory}.data`, { flags })
-    await run('backup', 'restore', directory, '--endpoint', server.ready.http)
-    await run('export', `${directory}.ndjson`, '--endpoint', server.ready.http)
-    digests.push(await digestOf(`${directory}.ndjson`))
+  const exportAfterRestore = async (directory: string, servers: readonly ServerProcess[]) => {
+    const target = ['--endpoint', servers[0]!.ready.http]
+    await run('backup', 'restore', directory, ...target)
+    await run('export', `${directory}.ndjson`, ...target)
+    for (const server of servers) await server.kill()
+    return await digestOf(`${directory}.ndjson`)
   }
-  assert.deepEqual(digests[0], digests[1])
-  assert.equal(digests[0]![0], plain.result.keys)
+  const ofPair = await exportAfterRestore(backups, await found('new'))
+  const ofFull = await exportAfterRestore(later, [held.use(await ServerProcess.start(join(root, 'alone'), { flags }))])
+  assert.deepEqual(ofPair, ofFull)
+  assert.equal(ofPair[0], plain.result.keys)
 })
