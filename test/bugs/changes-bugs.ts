@@ -57,11 +57,11 @@ export const bugs: readonly Bug[] = [
     },
   },
   {
-    name: 'restores nothing for a row that has expired',
+    name: 'restores nothing for a row without live values',
     patch: {
       file: 'src/buckets/row-writes.ts',
-      find: 'const isPlain =',
-      replace: 'if (row.values.length === 0 && !row.isDeletion) continue; $&',
+      find: 'if (values.length === 0) {',
+      replace: 'if (values.length === 0) return done(undefined); $&',
     },
     test: {
       file: anyPair.file,

@@ -48,7 +48,7 @@ test('POST /v1/rows names the rows that have failed, and deletes the keys of tho
   const page = new ByteWriter()
   page.raw(
     pageOf([
-      ['{a}1', 'v'],
+      ['{a}1', { expiresAtMs: Date.now() - 1 }],
       ['{a}2', { expiresAtMs: Date.now() - 1 }],
       ['{a}3', 'w'],
     ]),
