@@ -47,7 +47,7 @@ export type WrittenRows = {
   expired: number
   /** Whether the restore slows down other clients. */
   isCongested: boolean
-  /** The indices of all other rows, by the code of their error. */
+  /** The indices of all other rows, by the code of their error. Its outcome is `none` only if all have that. */
   readonly failures: Map<string, { readonly error: SunwiseError; readonly rows: number[] }>
 }
 
@@ -173,7 +173,9 @@ class PageWrite {
     const inFlight = this.#inFlight
     // A put that began just before the deadline would probably fail, and waste its work.
     if (this.#leftMs < timeoutMs / 4 || signal?.aborted === true)
-      this.#stop ??= new SunwiseError('TIMEOUT', 'The time ended before the row was put; send it again')
+      this.#stop ??= new SunwiseError('TIMEOUT', 'The time ended before the row was put; send it again', {
+        outcome: 'none',
+      })
     while (this.#next < this.#puts.length && inFlight.rows < putWindow.rows && inFlight.bytes < putWindow.bytes) {
       const row = this.#puts[this.#next++]!
       if (this.#stop === undefined) this.#startPut(row)
@@ -239,8 +241,11 @@ class PageWrite {
 
   #fail({ index }: CheckedRow, error: SunwiseError): void {
     const { failures } = this.#written
-    if (!failures.has(error.code)) failures.set(error.code, { error, rows: [] })
-    failures.get(error.code)!.rows.push(index)
+    const earlier = failures.get(error.code)
+    const rows = earlier?.rows ?? []
+    rows.push(index)
+    if (earlier === undefined || (earlier.error.outcome === 'none' && error.outcome !== 'none'))
+      failures.set(error.code, { error, rows })
   }
 }
 

@@ -11,6 +11,8 @@ export class RestoreState {
   expected: readonly string[] = []
   /** The keys that were stored before the increment began. Undefined until then. */
   storedOfFull: number | undefined
+  /** The keys of the increment whose older value may come back (unsure-keys.ts). */
+  unsure = 0
   readonly #withUsers: boolean
   readonly #complete: string[] = []
   #current: { readonly name: string; readonly before: RestoreCounts; readonly undo: string | undefined } | undefined

@@ -119,6 +119,32 @@ test('A row that has expired deletes the older value of its full backup, or of t
   }
 })
 
+test('A restore fails if its increment changes siblings that a failed write may have left on a node (slow)', async (t) => {
+  await using source = await startMember(1)
+  const inventory = join(temporaryDirectory(t), 'inventory')
+  const siblings = ['x', 'y'].flatMap((value) => valuesOf(Buffer.from(value)))
+  for (const key of ['deleted', 'unchanged']) source.values.set(key, siblings)
+  const full = await streamOf(`--inventory ${inventory}`, source.env)
+  for (const key of ['deleted', 'k0']) source.values.delete(key)
+  const pair = Buffer.concat([full, await streamOf(`--since ${inventory}`, source.env)])
+  for (const outcome of ['none', 'unknown']) {
+    for (const failing of ['page', 'rows']) {
+      await using target = await startMember(0)
+      let posts = 0
+      target.onData = ({ method, path }, response) => {
+        if (method !== 'POST' || path !== '/v1/rows/default') return false
+        const isFirst = posts++ === 0
+        if (isFirst && failing === 'page') return Boolean(FakeServer.problem(response, 'TIMEOUT', { outcome }))
+        const failures = isFirst ? [{ problem: FakeServer.problemOf('TIMEOUT', { outcome }), rows: [0, 1, 2] }] : []
+        return Boolean(response.end(JSON.stringify({ loaded: 0, put: 0, deleted: 0, expired: 0, failures })))
+      }
+      const { code, errors } = await sunwise('backup restore -', pair, target.env)
+      const named = Array.from(errors.matchAll(/key "(.*)": .* may come back/g), ([, key]) => key)
+      assert.deepEqual([code, named], outcome === 'none' ? [0, []] : [1, ['deleted']], errors)
+    }
+  }
+})
+
 /** Starts a member whose full backup is much larger than an empty increment. */
 async function startFilled() {
   const member = await startMember(0)
