@@ -365,8 +365,8 @@ export function buildProgram(terminal: Terminal, machinery: Machinery, done: (co
     .option(...oneSite)
   addOffline('list <directory>', 'list the backups in a directory', ofBackups('backupListCommand'))
   const number = ['--number <number>', 'number of the backup in "backup list" (default: the latest)'] as const
-  const sources =
-    'The path is a directory of backups, a file, or "-" for standard input. There, an increment follows its full backup'
+  const paths = 'The path is a directory of backups, a file, or "-" for standard input'
+  const sources = `${paths}. In the latter two, an increment follows its full backup`
   addOffline('verify <path>', `check a backup for damage. ${sources}`, ofBackups('backupVerifyCommand')).option(
     ...number,
   )
@@ -380,7 +380,7 @@ export function buildProgram(terminal: Terminal, machinery: Machinery, done: (co
     .option('--no-users', 'leave out users and tokens')
   addOffline(
     'export <path> <bucket>',
-    `print one bucket of a backup in the format of "export". ${sources}`,
+    `print one bucket of a backup in the format of "export". ${paths}. An increment cannot come from a pipe`,
     ofBackups('backupExportCommand'),
   ).option(...number)
   addDirectory(

@@ -9,6 +9,9 @@ import type { BackupSource } from './backup-source.ts'
 
 const timeOf = ({ createdMs }: { createdMs: number }): string => new Date(createdMs).toISOString()
 
+/** An increment follows a full backup that is not its own. */
+export class WrongPairError extends SunwiseError {}
+
 /** All methods throw BACKUP_CORRUPT, or CONFLICT if an increment does not follow its own full backup. */
 export class BackupInput {
   /** The backup that is being read. */
@@ -48,8 +51,8 @@ export class BackupInput {
     this.reader = increment
     if (increment.header.base === full.checksum) return true
     const what = `the increment of ${timeOf(increment.header)} does not build on the full backup of ${timeOf(full)}`
-    const advice = 'Put the full backup before it whose inventory it has used'
-    throw new SunwiseError('CONFLICT', `Cannot use the backup ${increment.where}: ${what}. ${advice}`)
+    const advice = 'It needs the full backup that wrote its inventory'
+    throw new WrongPairError('CONFLICT', `Cannot use the backup ${increment.where}: ${what}. ${advice}`)
   }
 
   [Symbol.dispose](): void {

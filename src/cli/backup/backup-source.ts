@@ -1,10 +1,10 @@
 /** Finds the backup that a command reads: on standard input, in a file, or in a directory of backups. */
-import { statSync } from 'node:fs'
+import { existsSync, statSync } from 'node:fs'
 import { SunwiseError } from '../../base/errors.ts'
 import { existsReadable } from '../../node/data-directory/directory-access.ts'
 import { type CommandContext, parsedOption } from '../command-context.ts'
 import { integerFrom } from '../settings.ts'
-import { backupFileOf, backupNumbers, fullBackupOf } from './backup-directory.ts'
+import { backupFileOf, backupNumbers, fileIn, fullBackupOf } from './backup-directory.ts'
 import { BackupReader } from './backup-reader.ts'
 
 export type BackupSource = {
@@ -46,7 +46,8 @@ async function sourceInDirectory(directory: string, wanted: number | undefined):
   const number = wanted ?? numbers.at(-1)
   if (number === undefined || !numbers.includes(number)) {
     const which = wanted === undefined ? 'no backup' : `no backup ${wanted}`
-    throw new SunwiseError('BAD_CONFIG', `There is ${which} in "${directory}"`)
+    const advice = existsSync(fileIn(directory)) ? '. Name its parent, and choose this backup with --number' : ''
+    throw new SunwiseError('BAD_CONFIG', `There is ${which} in "${directory}"${advice}`)
   }
   // The first read throws this error, so that each command reports it like any other damage.
   const full = await fullBackupOf(directory, number).catch((error: Error) => error)

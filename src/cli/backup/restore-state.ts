@@ -1,6 +1,7 @@
 /** Tracks what a restore has written, so that it can say so if it fails or is interrupted. */
 import { SunwiseError } from '../../base/errors.ts'
 import { counted } from '../quantity.ts'
+import { WrongPairError } from './backup-input.ts'
 
 /** A key that both a full backup and its increment have counts twice. */
 export type RestoreCounts = Record<'stored' | 'deleted' | 'expired' | 'failed' | 'users' | 'tokens', number>
@@ -23,7 +24,8 @@ export class RestoreState {
   }
 
   /** From now on, a bucket counts as restored only when it has got its changes too. */
-  beginIncrement(): void {
+  beginIncrement(buckets: readonly string[]): void {
+    this.expected = buckets
     this.storedOfFull = this.counts.stored
     this.#complete.length = 0
   }
@@ -54,12 +56,8 @@ export class RestoreState {
     const current = this.#current
     const missing = this.expected.filter((name) => name !== current?.name && !this.#complete.includes(name))
     const logins = users + tokens === 0 ? 'none restored' : 'only those above were added'
-    const isDamaged = error instanceof SunwiseError && error.code === 'BACKUP_CORRUPT'
-    const advice = isDamaged
-      ? 'run it again with --overwrite and an intact copy. Before you restore another backup, delete what was restored'
-      : 'run it again with --overwrite'
     return [
-      `the restore is incomplete; ${advice}`,
+      `the restore is incomplete; ${adviceAfter(error)}`,
       this.storedOfFull !== undefined && '  the full backup is restored; the next lines are about its increment',
       `  buckets restored: ${this.#complete.join(', ') || 'none'}`,
       current && `  bucket restored in part: ${current.name}, with ${counted(stored - current.before.stored, 'key')}`,
@@ -71,4 +69,11 @@ export class RestoreState {
       .filter(Boolean)
       .join('\n')
   }
+}
+
+function adviceAfter(error: unknown): string {
+  const cleanUp = 'Before you restore another backup, delete what was restored'
+  if (error instanceof WrongPairError) return `its increment belongs to another full backup. ${cleanUp}`
+  const isDamaged = error instanceof SunwiseError && error.code === 'BACKUP_CORRUPT'
+  return isDamaged ? `run it again with --overwrite and an intact copy. ${cleanUp}` : 'run it again with --overwrite'
 }

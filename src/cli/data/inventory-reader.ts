@@ -63,7 +63,8 @@ export class InventoryReader {
    * @throws INVENTORY_UNUSABLE, or DIRECTORY_UNUSABLE if it is unreadable or has another format
    */
   constructor(file: string) {
-    if (!existsReadable(file)) throw unusableInventory(file, 'it does not exist', 'Create one with --inventory')
+    if (!existsReadable(file))
+      throw unusableInventory(file, 'it does not exist', 'Name a file that --inventory has written, not a time')
     if (!statSync(file).isFile()) throw unusableInventory(file, 'it is not a regular file', 'Copy it into one')
     this.file = file
     this.#descriptor = openSync(file, 'r')

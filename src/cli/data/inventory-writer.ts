@@ -1,6 +1,16 @@
 /** Writes an inventory (inventory-format.ts). Its memory is one block, and one offset for each partition. */
 import { createHash, type Hash } from 'node:crypto'
-import { closeSync, fsyncSync, ftruncateSync, openSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import {
+  closeSync,
+  existsSync,
+  fsyncSync,
+  ftruncateSync,
+  openSync,
+  renameSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs'
 import { dirname } from 'node:path'
 import { ByteWriter, u32Bytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
@@ -32,7 +42,7 @@ export class InventoryWriter {
   #checksum = createHash('sha256')
   #mark: Mark | undefined
 
-  /** @throws BAD_CONFIG if `file` exists, and is something else than an inventory */
+  /** @throws BAD_CONFIG if `file` exists, and is something else than an inventory, or has no directory */
   constructor(file: string) {
     const existing = statSync(file, { throwIfNoEntry: false })
     // `mktemp` leaves an empty file.
@@ -40,6 +50,8 @@ export class InventoryWriter {
       const message = `Cannot write the inventory "${file}": it would replace something else. Choose another name`
       throw new SunwiseError('BAD_CONFIG', message)
     }
+    if (!existsSync(dirname(file)))
+      throw new SunwiseError('BAD_CONFIG', `Cannot write the inventory "${file}": its directory is missing. Create it`)
     this.#file = file
     rmSync(partOf(file), { force: true })
     // Only the owner may read the keys.

@@ -196,6 +196,7 @@ test('--keep also keeps the full backup that an increment needs, and a missing o
   const file = join(directory, 'backup-000006', 'backup.sunwise')
   writeFileSync(file, readFileSync(file).with(2000, 0).with(2001, 1))
   assert.match((await sunwise(`backup verify ${directory}`)).output, /000006.*is damaged/)
+  assert.match((await sunwise(`backup verify ${directory}/backup-000006`)).errors, /Name its parent/)
   rmSync(join(directory, 'backup-000006'), { recursive: true })
   for (const command of ['list', 'verify', 'restore']) {
     const { code, output, errors } = await sunwise(`backup ${command} ${directory}`, '', member.env)
@@ -213,6 +214,9 @@ test('verify and restore refuse an increment alone, after another backup, or aft
   const full = await streamOf(`--inventory ${inventory}`, source.env)
   const increment = await streamOf(`--since ${inventory}`, source.env)
   await succeed('backup verify -', Buffer.concat([full, increment]))
+  await using piped = await startMember(0)
+  const { errors } = await sunwise('backup restore -', Buffer.concat([other, increment]), piped.env)
+  assert.match(errors, /belongs to another full backup. Before you restore another backup, delete/)
   const file = join(directory, 'file')
   for (const [parts, expected] of [
     [[increment], /it is only an increment/],

@@ -65,6 +65,7 @@ test('An export refuses an inventory of other keys, and files that would replace
     [`--inventory ${directory}/./out`, /as the output and as an inventory/],
     [`--inventory ${out}.part`, /as the output and as an inventory/],
     [`--since ${directory}/missing`, /does not exist/],
+    [`--inventory ${directory}/missing/new`, /its directory is missing/],
     ['--since -', /cannot pass through a pipe/],
   ] as const) {
     const { code, errors } = await sunwise(`export ${out} ${flags}`, '', member.env)
