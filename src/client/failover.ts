@@ -124,7 +124,9 @@ export class Failover {
     const isKnownBad = call.isRead && endpoint.circuit.isOpen && request.moves === 0
     const limitMs = isKnownBad ? leastStallMs : this.#stallLimit.limitMs(kind, request.bytes, request.moves)
     if (waitedMs < limitMs) return false
-    return nowMs - endpoint.progressAtMs[kind] >= limitMs || (isSent && waitedMs >= stuckFactor * limitMs)
+    // A server that finishes single writes has a quorum for a batch too.
+    const servedAtMs = Math.max(endpoint.progressAtMs[kind], kind === 'batch' ? endpoint.progressAtMs.write : 0)
+    return nowMs - servedAtMs >= limitMs || (isSent && waitedMs >= stuckFactor * limitMs)
   }
 
   /** Whether an attempt has waited too long for a byte, so that a new connection is worth trying. */

@@ -5,7 +5,7 @@
  */
 
 import { once } from 'node:events'
-import { createServer, type Server, type Socket } from 'node:net'
+import { createServer, type Server, type Socket, type ListenOptions as SocketAddress } from 'node:net'
 import type { PauseMonitor } from '../base/pause-monitor.ts'
 import type { Clock, Logger } from '../env.ts'
 import { bindErrorOf } from '../os/address.ts'
@@ -46,6 +46,11 @@ export type ListenOptions = {
   readonly path?: string | undefined
   /** Shares the port with other listeners that do the same (SO_REUSEPORT). */
   readonly reusePort?: boolean | undefined
+  /**
+   * Number of listening sockets, with `reusePort`. The default is 1. The event loop accepts one
+   * connection from each per iteration, so a thread whose iterations can be long needs several.
+   */
+  readonly sockets?: number | undefined
   /** Does not share the handle with other workers of node:cluster. */
   readonly exclusive?: boolean | undefined
   /** Turns on TLS. */
@@ -70,7 +75,7 @@ export class Listener {
   readonly #tickMs: number
   readonly #tlsProfile: TlsProfile
   #tls: TlsAcceptor | undefined
-  readonly #server: Server
+  readonly #servers: Server[] = []
   readonly #connections = new Map<Permit, { readonly socket: Socket; connection: ProtocolConnection }>()
   #ticker: NodeJS.Timeout | undefined
 
@@ -80,8 +85,6 @@ export class Listener {
     this.#tickMs = tickMs
     this.#tlsProfile = tlsProfile
     this.pauses = new PauseDetector(options.clock, options.pauses)
-    const socketOptions = { allowHalfOpen: true, noDelay: true, highWaterMark: socketBufferBytes }
-    this.#server = createServer(socketOptions, (socket) => this.#accept(socket))
   }
 
   get connectionCount(): number {
@@ -89,7 +92,7 @@ export class Listener {
   }
 
   get isListening(): boolean {
-    return this.#server.listening
+    return this.#servers.length > 0
   }
 
   /** Starts to listen. Rejects with an error of `bindErrorOf`. */
@@ -99,6 +102,7 @@ export class Listener {
     try {
       return await this.#bind(where)
     } catch (error) {
+      await this.#close()
       const code = (error as NodeJS.ErrnoException).code
       const cannotShare = code === 'ENOTSUP' || code === 'ENOSYS' || code === 'EOPNOTSUPP' || code === 'ENOPROTOOPT'
       if (where.reusePort === true && cannotShare) return await this.listen({ ...where, reusePort: false })
@@ -126,10 +130,10 @@ export class Listener {
    */
   async drain(graceMs: number): Promise<void> {
     this.isDraining = true
-    if (this.#server.listening) {
+    if (this.isListening) {
       const deadlineMs = performance.now() + graceMs
       await this.#waitForClients(Math.min(graceMs, clientCloseMsMax))
-      const closed = new Promise((resolve) => this.#server.close(resolve))
+      const closed = this.#close()
       const closeSome = (): void => {
         for (const { connection } of this.#connections.values()) connection.closeIfIdle()
         if (performance.now() >= deadlineMs) for (const { socket } of this.#connections.values()) socket.destroy()
@@ -141,6 +145,11 @@ export class Listener {
     }
     clearInterval(this.#ticker)
     this.pauses.stop()
+  }
+
+  /** Stops to listen. Resolves when all connections have closed. */
+  #close(): Promise<unknown> {
+    return Promise.all(this.#servers.splice(0).map((server) => new Promise((resolve) => server.close(resolve))))
   }
 
   /** Waits up to about `limitMs` for all connections to close. */
@@ -157,19 +166,28 @@ export class Listener {
     }
   }
 
-  async #bind({ host, port, path, exclusive = false, reusePort = false }: ListenOptions): Promise<ListenAddress> {
-    const server = this.#server
-    server.listen(path === undefined ? { host, port, exclusive, reusePort } : { path })
+  async #bind(where: ListenOptions): Promise<ListenAddress> {
+    const { path, exclusive = false, reusePort = false, sockets = 1 } = where
+    let { host, port } = where
+    do {
+      const address = await this.#addSocket(path === undefined ? { host, port, exclusive, reusePort } : { path })
+      if (typeof address === 'object' && address !== null) ({ address: host, port } = address)
+    } while (reusePort && this.#servers.length < sockets)
+    this.pauses.start(this.#servers.length)
+    this.#ticker = setInterval(() => this.#tick(), this.#tickMs).unref()
+    return { host, port, reusePort }
+  }
+
+  async #addSocket(where: SocketAddress): Promise<ReturnType<Server['address']>> {
+    const socketOptions = { allowHalfOpen: true, noDelay: true, highWaterMark: socketBufferBytes }
+    const server = createServer(socketOptions, (socket) => this.#accept(socket)).listen(where)
     await once(server, 'listening')
+    this.#servers.push(server)
     // Errors of a listening server, such as a lack of descriptors, affect only single connections.
     server.on('error', (error) =>
       this.#options.logger?.emit('node.error', { what: 'The listener reported an error', error: error.message }),
     )
-    const address = server.address()
-    const bound = typeof address === 'object' && address !== null ? address : { address: host, port }
-    this.pauses.start()
-    this.#ticker = setInterval(() => this.#tick(), this.#tickMs).unref()
-    return { host: bound.address, port: bound.port, reusePort }
+    return server.address()
   }
 
   #tick(): void {

@@ -5,7 +5,7 @@
  * replace the newer ones. Such clients have closed their connections, but the event loop reads the
  * end of a connection only after the request. Writes therefore wait until the loop has caught up.
  *
- * In each iteration the loop accepts one waiting connection. It reads the request in the next
+ * In each iteration the loop accepts one waiting connection per listening socket. It reads the request in the next
  * iteration, and the end of the connection in the iteration after that. So it has caught up after
  * two iterations in a row without a new connection.
  */
@@ -17,10 +17,10 @@ import { onIdleTicks } from '../os/ticker.ts'
 const quietIterations = 2
 /**
  * A steady stream of new connections would keep the detector waiting forever, so it ignores those
- * beyond this number. No more can have queued up during the pause, because this is the listener's
- * maximum backlog.
+ * beyond this number for each listening socket. No more can have queued up during the pause, because
+ * this is a socket's maximum backlog.
  */
-const acceptedMax = 512
+const backlogMax = 512
 
 export class PauseDetector {
   readonly #clock: Clock
@@ -30,6 +30,7 @@ export class PauseDetector {
   #stopTicks: (() => void) | undefined
   #stalledMs = 0
   #accepted = 0
+  #acceptedMax = 0
   #isQuiet = true
   #quietIterations = 0
   /** Callbacks of waiting writes, at most one per connection. */
@@ -42,7 +43,8 @@ export class PauseDetector {
     this.#pauses = pauses
   }
 
-  start(): void {
+  start(listeningSockets: number): void {
+    this.#acceptedMax = listeningSockets * backlogMax
     this.#pausedMs = this.#pauses.pausedMs(this.#clock.monotonicMs())
     this.#stopTicks = onIdleTicks(() => {
       this.#pauses.tick()
@@ -82,7 +84,7 @@ export class PauseDetector {
   }
 
   readonly #iterationEnds = (): void => {
-    this.#quietIterations = this.#isQuiet || this.#accepted >= acceptedMax ? this.#quietIterations + 1 : 0
+    this.#quietIterations = this.#isQuiet || this.#accepted >= this.#acceptedMax ? this.#quietIterations + 1 : 0
     this.#isQuiet = true
     if (this.#quietIterations < quietIterations) return void setImmediate(this.#iterationEnds)
     this.isCatchingUp = false

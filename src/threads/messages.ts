@@ -120,7 +120,7 @@ export type ServingInit = {
 }
 
 /** How all listeners of a thread listen. */
-export type ListenMode = Pick<ListenOptions, 'reusePort' | 'certificate'>
+export type ListenMode = Pick<ListenOptions, 'reusePort' | 'sockets' | 'certificate'>
 
 /** What the thread of a shard is created with. Its `WorkerData` comes later, through `data`. */
 export type WorkerStart = { readonly shard: number; readonly data: MessagePort }

@@ -192,6 +192,15 @@ test('StallLimit grows with the usual duration, the body and each move, and stay
   assert.deepEqual([limit.limitMs('write', 0, 0), limit.limitMs('get', 0, 0)], [1200, least])
 })
 
+test('StallLimit gives a batch a second until one has succeeded, and never less than a write', () => {
+  const limit = new StallLimit()
+  assert.equal(limit.limitMs('batch', 0, 0), 1000)
+  limit.record('batch', 100)
+  assert.equal(limit.limitMs('batch', 0, 0), 300)
+  limit.record('write', 400)
+  assert.equal(limit.limitMs('batch', 0, 0), 1200)
+})
+
 test('Failover: a large request leaves a silent server later, but early enough for its deadline', () => {
   const movesAfter = (waitMs: number, bodyBytes: number, timeoutMs: number): boolean => {
     const endpoints = ['a', 'b'].map((host) => new Endpoint(`http://${host}`, 1, {}, processEnvironment()))

@@ -7,6 +7,12 @@ import { DirectoryApi } from '../directory-api.ts'
 import type { Node } from '../node.ts'
 import type { ThreadListeners, ThreadListenersOptions } from '../thread-listeners.ts'
 
+/**
+ * One iteration of the node thread also serves all peers, and takes 200 ms on a node that has just
+ * started on a busy machine. With one socket, the 30 connections of one client would wait 6 s.
+ */
+const listeningSockets = 16
+
 export class MemberListeners {
   readonly #node: Node
   readonly #runtime: ThreadRuntime
@@ -28,7 +34,8 @@ export class MemberListeners {
     const { serving } = this.#node
     assert(serving !== undefined, 'The node must serve clients')
     const { startListeners } = await import('../thread-listeners.ts')
-    this.#clients = await startListeners({ ...this.#optionsOf(serving), thread: 0 }, { certificate })
+    const mode = { certificate, reusePort: true, sockets: listeningSockets }
+    this.#clients = await startListeners({ ...this.#optionsOf(serving), thread: 0 }, mode)
   }
 
   /** Serves HTTP on the socket in the data directory. */

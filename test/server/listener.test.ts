@@ -1,0 +1,36 @@
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { connect } from 'node:net'
+import { test } from 'node:test'
+import { setImmediate as nextIteration } from 'node:timers/promises'
+import { PauseMonitor } from '../../src/base/pause-monitor.ts'
+import { HostClock } from '../../src/os/clock.ts'
+import { Admission } from '../../src/server/admission.ts'
+import { Listener } from '../../src/server/listener.ts'
+import { Scheduler } from '../../src/server/scheduler.ts'
+import { limitsFor } from './http/http-harness.ts'
+
+const host = '127.0.0.1'
+const ignore = (): void => {}
+
+test('A listener with several sockets accepts a burst of connections in few iterations, and closes all', async (t) => {
+  const clock = new HostClock()
+  const options = {
+    clock,
+    pauses: new PauseMonitor(clock),
+    admission: new Admission({ clock, limits: limitsFor(1000), descriptorsMax: 1000 }),
+    scheduler: new Scheduler(clock),
+    counters: { add: ignore },
+    descriptors: { isTooMany: () => false },
+  }
+  const connection = { tick: ignore, closeIfIdle: ignore }
+  const listener = new Listener(options, () => connection, 1000, { alpn: undefined, refusePlain: () => '' })
+  const { port, reusePort } = await listener.listen({ host, port: 0, reusePort: true, sockets: 16 })
+  const clients = Array.from({ length: 128 }, () => connect(port, host).on('error', ignore))
+  let iterations = 0
+  for (; listener.connectionCount < clients.length && iterations < 10_000; iterations++) await nextIteration()
+  await listener.drain(0)
+  assert.equal((await once(connect(port, host), 'error'))[0].code, 'ECONNREFUSED')
+  if (process.platform !== 'linux' || !reusePort) return t.skip('Only Linux spreads connections over sockets')
+  assert.ok(iterations < clients.length / 3, `${iterations} iterations`)
+})
