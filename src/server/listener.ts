@@ -8,7 +8,7 @@ import { once } from 'node:events'
 import { createServer, type Server, type Socket, type ListenOptions as SocketAddress } from 'node:net'
 import type { PauseMonitor } from '../base/pause-monitor.ts'
 import type { Clock, Logger } from '../env.ts'
-import { bindErrorOf } from '../os/address.ts'
+import { bindErrorOf, probeBind } from '../os/address.ts'
 import type { Admission, Permit } from './admission.ts'
 import { type ClientCounters, Counter } from './client-counters.ts'
 import { PauseDetector } from './pause-detector.ts'
@@ -49,6 +49,7 @@ export type ListenOptions = {
   /**
    * Number of listening sockets, with `reusePort`. The default is 1. The event loop accepts one
    * connection from each per iteration, so a thread whose iterations can be long needs several.
+   * With several, the port must be free.
    */
   readonly sockets?: number | undefined
   /** Does not share the handle with other workers of node:cluster. */
@@ -99,6 +100,8 @@ export class Listener {
   async listen(where: ListenOptions): Promise<ListenAddress> {
     if (where.certificate !== undefined)
       this.#tls = new TlsAcceptor(where.certificate, this.#protocol, this.#tlsProfile)
+    // The probe at the start of a server is too old, because its recovery may have taken minutes.
+    if ((where.sockets ?? 1) > 1) await probeBind(where.host, where.port)
     try {
       return await this.#bind(where)
     } catch (error) {
