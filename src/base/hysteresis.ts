@@ -9,7 +9,7 @@
 import { backoffDelay } from './backoff.ts'
 
 const badSamples = 4
-/** Good samples in a row that end the verdict. */
+/** The verdict ends after this many samples in a row have not renewed it. */
 const recoverySamples = { first: 10, max: 160 } as const
 /** A verdict within this many samples after a recovery is a relapse. */
 const relapseSamples = 240
@@ -17,14 +17,20 @@ const relapseSamples = 240
 export class Hysteresis {
   isRaised = false
   readonly #windowSamples: number
+  readonly #renewingSamples: number
   #count = 0
   /** The numbers of the latest bad samples, the oldest first. */
   #bad: readonly number[] = new Array(badSamples).fill(Number.NEGATIVE_INFINITY)
+  #renewedAt = 0
   #relapses = 0
   #recoveredAt = Number.NEGATIVE_INFINITY
 
-  /** The bad samples must lie within `windowSamples`. By default, they must come in a row. */
-  constructor(windowSamples = badSamples) {
+  /**
+   * The bad samples must lie within `windowSamples`. By default, they must come in a row.
+   * `renewingSamples` bad ones within that window start the recovery again.
+   */
+  constructor(windowSamples = badSamples, renewingSamples = 1) {
+    this.#renewingSamples = renewingSamples
     this.#windowSamples = windowSamples
   }
 
@@ -36,7 +42,8 @@ export class Hysteresis {
   sample(isBad: boolean): void {
     const count = ++this.#count
     if (isBad) this.#bad = [...this.#bad.slice(1), count]
-    if (this.isRaised && count - this.#bad.at(-1)! >= backoffDelay(recoverySamples, this.#relapses)) {
+    if (isBad && count - this.#bad.at(-this.#renewingSamples)! < this.#windowSamples) this.#renewedAt = count
+    if (this.isRaised && count - this.#renewedAt >= backoffDelay(recoverySamples, this.#relapses)) {
       this.isRaised = false
       this.#recoveredAt = count
     } else if (!this.isRaised && isBad && count - this.#bad[0]! < this.#windowSamples) {

@@ -32,6 +32,8 @@ export type SlownessDetectorOptions = {
 const sampleMs = 500
 /** A node that stops once a second spoils only every other sample, so they need not come in a row. */
 const windowSamples = 10
+/** A healthy node has a bad sample now and then. If each one delayed its recovery, it could stay slow for ever. */
+const renewingSamples = 2
 /** The cause is the most frequent one in this many bad samples, so one late timer does not hide a slow disk. */
 const causeSamples = 7
 /** A time is too long above this multiple of the peers' time, plus the margin. */
@@ -45,7 +47,7 @@ const unmeasured: SpeedSample = { lateMs: 0, cpuShare: 0, roundTripMs: undefined
 
 export class SlownessDetector {
   readonly #options: SlownessDetectorOptions
-  readonly #verdict = new Hysteresis(windowSamples)
+  readonly #verdict = new Hysteresis(windowSamples, renewingSamples)
   /** The causes of the latest bad samples, the newest first. */
   #causes: readonly SlowCause[] = []
   #sampleAtMs = 0

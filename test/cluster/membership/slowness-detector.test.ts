@@ -56,6 +56,14 @@ test('SlownessDetector: a pause in each second makes a node slow, but rare pause
   assert.equal(verdictsOf('x...x...x...x...x').verdicts, '.................')
 })
 
+test('SlownessDetector: rare pauses do not keep a node slow either, but frequent ones do', () => {
+  // After four relapses, a node needs 80 s to recover. This one pauses once a minute.
+  const relapses = 'xxxx'.padEnd(100, '.').repeat(4)
+  const minute = 'x'.padStart(120, '.')
+  assert.match(verdictsOf(`${relapses}xxxx${minute.repeat(3)}`).verdicts, /\.c{160}\.{201}$/)
+  assert.match(verdictsOf(`xxxx${'....x'.repeat(10)}`).verdicts, /^\.{3}c+$/)
+})
+
 test('SlownessDetector: a healthy node sends no messages', () => {
   assert.equal(verdictsOf('..........').messages, 0)
 })
