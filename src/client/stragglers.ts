@@ -37,10 +37,11 @@ type Means = Map<Endpoint, number>
 
 /** What the client knows about the speed of one server. */
 class Speed {
-  /** The attempt that is being timed, the idle time at its start, and its age at the latest review. */
+  /** The attempt that is being timed, the idle time at its start, and its age and lateness at the latest review. */
   timed: RequestAttempt | undefined = undefined
   timedFromMs = 0
   ageMs = 0
+  openMs = 0
   latenessMs = 0
   sampledAtMs = 0
   /** The key of the latest late request. */
@@ -80,6 +81,7 @@ export class StragglingServers {
     const speed = this.#speedOf(attempt.endpoint)
     if (speed.timed !== attempt) return
     speed.timed = undefined
+    speed.openMs = 0
     this.#record(attempt, this.#idleMs() - speed.timedFromMs, responseBytes, nowMs)
   }
 
@@ -110,16 +112,16 @@ export class StragglingServers {
     if (timed.request.attempt === timed && !timed.isCancelled) speed.ageMs = idleMs - speed.timedFromMs
     else {
       // The attempt has failed or was given up. That can show that a server is slow, but not that it is fast.
-      if (this.#openLatenessMs(speed) > 0) this.#record(timed, speed.ageMs, 0, nowMs)
+      if (speed.openMs > 0) this.#record(timed, speed.ageMs, 0, nowMs)
       speed.timed = undefined
     }
+    speed.openMs = this.#openLatenessMs(speed)
   }
 
   /** Returns the age of the open request if that takes the server's lateness over its limit, or else 0. */
   #overdueMs(endpoint: Endpoint): number {
-    const speed = this.#speedOf(endpoint)
-    const openMs = this.#openLatenessMs(speed)
-    return openMs > 0 && speed.latenessMs + openMs > this.#latenessLimitMs(endpoint) ? speed.ageMs : 0
+    const { openMs, latenessMs, ageMs } = this.#speedOf(endpoint)
+    return openMs > 0 && latenessMs + openMs > this.#latenessLimitMs(endpoint) ? ageMs : 0
   }
 
   /** Only a request for one key counts, because a batch or a list may be about to return much data. */
@@ -170,7 +172,7 @@ export class StragglingServers {
   /** Uses the lower median of the peers, so that a former straggler does not hide the next one. */
   #latenessLimitMs(endpoint: Endpoint): number {
     const speeds = this.#peersOf(endpoint).map((peer) => this.#speedOf(peer))
-    const sorted = speeds.map((speed) => speed.latenessMs + this.#openLatenessMs(speed)).sort((a, b) => a - b)
+    const sorted = speeds.map((speed) => speed.latenessMs + speed.openMs).sort((a, b) => a - b)
     return timesUsual * (sorted[(sorted.length - 1) >> 1] ?? 0) + marginMs.lateness
   }
 

@@ -9,6 +9,7 @@ import { LoadBalancer } from '../../src/client/load-balancer.ts'
 import { type AttemptEvents, Request, RequestAttempt } from '../../src/client/request.ts'
 import type { HttpResponse } from '../../src/client/response-parser.ts'
 import { replicasOf } from '../../src/client/ring-routes.ts'
+import { StragglingServers } from '../../src/client/stragglers.ts'
 import { FakeServer } from './fake-server.ts'
 
 /** `home` is the first replica of the call's key. */
@@ -167,4 +168,31 @@ test('Stragglers: a former straggler does not hide the next one', async () => {
   const durationMs = (sent: Sent) => (sent.atMs < 1000 ? (sent.server === 1 ? 50 : 2) : stops(300, 1000)(sent))
   const calls = since(3000, await run({ durationMs }))
   assert.ok(calls.every(({ server }) => server !== 0))
+})
+
+test('Stragglers: a review stays cheap while the requests at all of many servers are late', () => {
+  const count = 50
+  let visits = 0
+  const endpointOf = () => ({
+    circuit: { isOpen: false },
+    get isForeign() {
+      visits++
+      return false
+    },
+  })
+  const endpoints = Array.from({ length: count }, endpointOf) as unknown as Endpoint[]
+  let atMs = 0
+  const stragglers = new StragglingServers(endpoints, () => atMs)
+  const start = (endpoint: Endpoint): RequestAttempt => {
+    const request = new Request({ ...put, accepted: [200], options: {} }, atMs, 5000, 1, ignore, ignore)
+    request.attempt = new RequestAttempt(request, endpoint, atMs, {} as AttemptEvents)
+    stragglers.started(request.attempt)
+    return request.attempt
+  }
+  for (const endpoint of endpoints) stragglers.succeeded(start(endpoint), 0, atMs)
+  for (const endpoint of endpoints) start(endpoint)
+  atMs = 1000
+  stragglers.review(atMs)
+  assert.equal(stragglers.hasAny, false)
+  assert.ok(visits <= 3 * count ** 2, `${visits} visits of servers`)
 })
