@@ -7,7 +7,7 @@ import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { Coordinator } from '../../src/buckets/coordinator.ts'
 import { Router } from '../../src/buckets/router.ts'
 import type { LocalShards } from '../../src/cluster/replica/local-shards.ts'
-import type { ReplicaMap } from '../../src/cluster/replica/replica-map.ts'
+import type { NodeSpeed, ReplicaMap } from '../../src/cluster/replica/replica-map.ts'
 import { ReplicaPlans } from '../../src/cluster/replica/replica-plan.ts'
 import { SharedReplicaMap } from '../../src/cluster/replica/shared-replica-map.ts'
 import { FrameKind } from '../../src/engine/frames/frame.ts'
@@ -98,6 +98,7 @@ export class CoordinatorFixture {
   readonly suspects = new Set<string>()
   /** Nodes that are known to be down, but have not been silent for long. */
   readonly dead = new Set<string>()
+  speeds: Record<string, NodeSpeed> = {}
   readonly hinted: string[] = []
   bucket = bucketOf({ replicationFactor: 3, r: 'quorum', w: 'quorum' })
   readonly key = Buffer.from('key')
@@ -111,7 +112,7 @@ export class CoordinatorFixture {
     writersOf: () => this.groups,
     fallbacksOf: () => this.fallbacks,
     isSuspect: (node) => this.suspects.has(node),
-    speedOf: () => 'normal',
+    speedOf: (node) => this.speeds[node] ?? 'normal',
     isSiteAlive: () => true,
     isGone: (node) => this.down.has(node),
     isAlive: (node) => !this.down.has(node) && !this.suspects.has(node) && !this.dead.has(node),

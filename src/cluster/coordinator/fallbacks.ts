@@ -13,7 +13,7 @@ import type { RequestFrame } from '../../engine/frames/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.ts'
 import type { ReceiptNode } from '../../model/requests.ts'
 import { hintRequestOf } from '../replica/replica.ts'
-import type { ReplicaMap } from '../replica/replica-map.ts'
+import { type ReplicaMap, speedRanks } from '../replica/replica-map.ts'
 
 /** A write asks at most this many fallbacks, however many refuse. */
 const askedMax = 16
@@ -63,7 +63,7 @@ export class Fallbacks {
     const unused = replicaMap
       .fallbacksOf(this.#frame.partition, replica)
       .filter((node) => replicaMap.isAlive(node) && !this.#calls.some(({ fallback }) => fallback === node))
-    const fallback = unused.find((node) => replicaMap.speedOf(node) === 'normal') ?? unused[0]
+    const fallback = unused.sort((a, b) => speedRanks[replicaMap.speedOf(a)] - speedRanks[replicaMap.speedOf(b)])[0]
     if (fallback === undefined || this.#calls.length === askedMax) return
     const hint = hintRequestOf(this.#frame, replica)
     this.waiting++

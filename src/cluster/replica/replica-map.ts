@@ -20,6 +20,9 @@ export type ScopeKind = Scope['kind']
  */
 export type NodeSpeed = 'normal' | 'straggling' | 'slow' | 'stalled'
 
+/** Of several nodes that could do a job, the one with the lowest rank gets it. */
+export const speedRanks: Readonly<Record<NodeSpeed, number>> = { normal: 0, straggling: 1, slow: 2, stalled: 3 }
+
 const sitePrefix = 'site:'
 
 /** Returns the target of a hint for all replicas of a site. Any other target is the id of a node. */

@@ -13,7 +13,7 @@ import { countOf, hasPosition, maskOf, nodesIn } from '../masks.ts'
 import { acksOfLevel, eachLevel, meetsLevel, nodesOf } from '../quorum.ts'
 import { encodeReceipt, receiptNodes } from '../receipts.ts'
 import { quorumNotMet, type ReplicaRefusal, withSiteAdvice } from '../request-errors.ts'
-import { type ReplicaMap, type ScopeKind, targetOfSite } from './replica-map.ts'
+import { type ReplicaMap, type ScopeKind, speedRanks, targetOfSite } from './replica-map.ts'
 
 /** `relay`: the record is from another site, and goes to this node and the other replicas of its site. */
 export type PlanScope = ScopeKind | 'relay'
@@ -224,18 +224,21 @@ export class ReplicaPlans {
 
   /**
    * Returns the replica of another site that gets a write for all of them. Each `attempt` starts
-   * the search at another replica. A slow or refusing replica is the last resort.
+   * the search at another replica. The fastest one is taken, and a refusing one counts as stalled.
    */
   relayOf({ nodes }: SiteReplicas, attempt = 0): string | undefined {
     const replicaMap = this.#replicaMap()
-    let lastResort: string | undefined
-    for (let at = 0; at < nodes.length; at++) {
+    let best: string | undefined
+    let bestRank = Number.POSITIVE_INFINITY
+    for (let at = 0; at < nodes.length && bestRank > 0; at++) {
       const node = nodes[(at + attempt) % nodes.length]!
       if (!replicaMap.isAlive(node)) continue
-      if (replicaMap.speedOf(node) === 'normal' && !this.#refusingRelays.has(node)) return node
-      lastResort = node
+      const rank = speedRanks[this.#refusingRelays.has(node) ? 'stalled' : replicaMap.speedOf(node)]
+      if (rank >= bestRank) continue
+      best = node
+      bestRank = rank
     }
-    return lastResort
+    return best
   }
 
   /** Avoids a relay that refused a record, until all others have refused too. Returns whether another is left. */

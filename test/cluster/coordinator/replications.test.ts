@@ -144,6 +144,14 @@ test('Replications asks fallbacks only for a degraded write, and tries the next 
   fixture.assertReleased()
 })
 
+test('Replications asks a slow fallback after a fast one, but before a stalled one', () => {
+  const fixture = new Fixture()
+  fixture.fallbacks = ['f', 'g', 'h']
+  fixture.speeds = { f: 'stalled', g: 'slow' }
+  fixture.down.add('b').add('c')
+  assert.deepEqual(fixture.start({ level: preferQuorumLevel }).merges.nodes, ['h', 'g'])
+})
+
 test('Replications waits a second for a silent fallback, and then responds without it', () => {
   const fixture = new Fixture()
   fixture.down.add('b').add('c')

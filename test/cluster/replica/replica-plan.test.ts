@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { ReplicaMap } from '../../../src/cluster/replica/replica-map.ts'
+import type { NodeSpeed, ReplicaMap } from '../../../src/cluster/replica/replica-map.ts'
 import { type ReplicaPlan, ReplicaPlans } from '../../../src/cluster/replica/replica-plan.ts'
 
 /** Returns the replica plan of a partition in one site. */
@@ -25,4 +25,17 @@ test('ReplicaPlan.firstOf() prefers this node, then the readers, and asks a node
     return order
   }
   assert.deepEqual([orderOf(0), orderOf(plan.self)], ['cbad', 'badc'])
+})
+
+test('ReplicaPlans.relayOf() takes a slow relay after a fast one, but before one that is stalled or refuses', () => {
+  const speeds: Record<string, NodeSpeed> = { a: 'slow', b: 'stalled', c: 'normal' }
+  const replicaMap: Partial<ReplicaMap> = { isAlive: () => true, speedOf: (node) => speeds[node]! }
+  const plans = new ReplicaPlans('self', () => replicaMap as ReplicaMap)
+  const site = { target: 'site:west', nodes: [...'abc'] }
+  const relays = (): string => [0, 1, 2].map((attempt) => plans.relayOf(site, attempt)).join('')
+  assert.equal(relays(), 'ccc')
+  plans.avoidRelay(site, 'c')
+  assert.equal(relays(), 'aaa')
+  plans.avoidRelay(site, 'a')
+  assert.equal(relays(), 'abc')
 })
