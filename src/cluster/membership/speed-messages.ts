@@ -15,7 +15,7 @@ const speedSampleShape = v.object({
   cpuShare: amount,
   /** The shortest round trip to any other node of its site. */
   roundTripMs: maybe(amount),
-  /** How long a sync of its log took, on average. */
+  /** How long a sync of its log took, on average. A large one counts by its time per 512 KiB. */
   syncMs: maybe(amount),
 })
 export type SpeedSample = Infer<typeof speedSampleShape>

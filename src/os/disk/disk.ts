@@ -515,9 +515,11 @@ class HostFile implements DiskFile {
     const disk = this.#disk
     const { timer } = disk
     const startMs = performance.now()
-    const isSmall = this.#unsyncedBytes <= inlineBytesMax
+    const bytes = this.#unsyncedBytes
+    const isSmall = bytes <= inlineBytesMax
     const measure = (endMs: number): void => {
-      timer.recordSync(endMs - startMs)
+      // Nodes compare this time. Large values take long on any disk, and only some nodes hold them.
+      timer.recordSync((endMs - startMs) / Math.max(1, bytes / inlineBytesMax))
       if (isSmall) disk.syncMs += syncWeight * (endMs - startMs - disk.syncMs)
     }
     this.#unsyncedBytes = 0

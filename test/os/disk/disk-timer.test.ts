@@ -6,7 +6,8 @@ import { HostCatalog } from '../../../src/os/catalog.ts'
 import { monotonicMsAt } from '../../../src/os/clock.ts'
 import { HostDisk } from '../../../src/os/disk/disk.ts'
 import { DiskTimeline, overlapMs } from '../../../src/os/disk/disk-timeline.ts'
-import { DiskTimer, hadSlowCall, markBlockingCall } from '../../../src/os/disk/disk-timer.ts'
+import { DiskTimer, hadSlowCall, markBlockingCall, takeSyncMs } from '../../../src/os/disk/disk-timer.ts'
+import { performance as realTime } from '../../../src/os/real-time.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 
 function isSlowDuring({ words }: DiskTimer, act: () => void): boolean {
@@ -93,4 +94,21 @@ test('The timeline has slow calls, also before they end, but not the time in whi
     markBlockingCall(timer.words, timeline, monotonicMsAt(nowMs + 2000))
   }
   assert.ok(Math.abs(markedMsDuring(hang) - 2000) <= 10)
+})
+
+test('A large sync counts by its time per 512 KiB, so that large values make no disk look slow', async (t) => {
+  let nowMs = 0
+  t.mock.method(realTime, 'now', () => nowMs)
+  const disk = new HostDisk(temporaryDirectory(t), { maySyncInline: false })
+  const file = disk.createNow('log')
+  const measured: (number | undefined)[] = []
+  for (const kibibytes of [1, 512, 4096]) {
+    file.writeNow(new Uint8Array(1024 * kibibytes), 0, 1024 * kibibytes, 0)
+    const synced = new Promise((resolve) => file.sync(resolve))
+    nowMs += 40
+    await synced
+    measured.push(takeSyncMs([disk.timer.words]))
+  }
+  file.close()
+  assert.deepEqual(measured, [40, 40, 5])
 })
