@@ -122,7 +122,9 @@ export class Failover {
     if (kind === undefined) return false
     // Use the shortest limit for a read if other requests have already opened the server's circuit.
     const isKnownBad = call.isRead && endpoint.circuit.isOpen && request.moves === 0
-    const limitMs = isKnownBad ? leastStallMs : this.#stallLimit.limitMs(kind, request.bytes, request.moves)
+    const limitMs = isKnownBad
+      ? leastStallMs
+      : this.#stallLimit.limitMs(kind, request.bytes, request.moves, request.timeoutMs)
     if (waitedMs < limitMs) return false
     // A server that finishes single writes has a quorum for a batch too.
     const servedAtMs = Math.max(endpoint.progressAtMs[kind], kind === 'batch' ? endpoint.progressAtMs.write : 0)
@@ -138,7 +140,12 @@ export class Failover {
     // A reset moves all writes, so the oldest decides. Repeats stay, because further ones would add
     // to the load of a slow server.
     if (attempt.outcome !== 'none' && (attempt !== connection.oldest || connection.hasRepeats)) return false
-    const stallMs = this.#stallLimit.limitMs(call.latencyClass ?? 'list', request.bytes, request.moves)
+    const stallMs = this.#stallLimit.limitMs(
+      call.latencyClass ?? 'list',
+      request.bytes,
+      request.moves,
+      request.timeoutMs,
+    )
     const limitMs = connectionLimitMs(stallMs, request.timeoutMs)
     return nowMs - attempt.progressAtMs >= Math.max(limitMs, attempt.outcome === 'none' ? 0 : sentWriteMs)
   }

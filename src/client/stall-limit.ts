@@ -16,8 +16,8 @@ export const leastStallMs = 250
 export const stuckFactor = 4
 /** Multiple of the usual duration, for slow disks and distant servers. */
 const usualFactor = 3
-/** The limit of a batch until one has succeeded, like the initial retransmission timeout of TCP. */
-const firstBatchMs = 1000
+/** Until a batch has succeeded, one may take a second, but at most a fifth of its time limit. */
+const firstBatch = { ms: 1000, share: 1 / 5 } as const
 /**
  * After this many moves of one request, all servers are probably slow, and the request stays where
  * it is, unless its server is silent.
@@ -65,18 +65,21 @@ export class StallLimit {
   }
 
   /** Returns the limit for a request that has left `moves` servers already. */
-  limitMs(kind: LatencyClass, bodyBytes: number, moves: number): number {
+  limitMs(kind: LatencyClass, bodyBytes: number, moves: number, timeoutMs: number): number {
     if (moves >= movesMax) return Number.POSITIVE_INFINITY
-    const first = Math.max(leastStallMs, this.#expectedMs(kind)) + bodyBytes / bytesPerMs
+    const first = Math.max(leastStallMs, this.#expectedMs(kind, timeoutMs)) + bodyBytes / bytesPerMs
     const limitMs = backoffDelay({ first, max: Number.POSITIVE_INFINITY }, moves)
     const mayWrite = kind === 'write' || kind === 'batch'
     return mayWrite && moves === movesMax - 1 ? Math.max(lastMoveMs, limitMs) : limitMs
   }
 
   /** A batch that moves runs twice, and takes at least as long as one write. So the first one gets more time. */
-  #expectedMs(kind: LatencyClass): number {
+  #expectedMs(kind: LatencyClass, timeoutMs: number): number {
     const { batch, write } = this.#usualMs
     if (kind !== 'batch') return usualFactor * this.#usualMs[kind]
-    return Math.max(batch === 0 ? firstBatchMs : usualFactor * batch, usualFactor * write)
+    return Math.max(
+      batch === 0 ? Math.min(firstBatch.ms, firstBatch.share * timeoutMs) : usualFactor * batch,
+      usualFactor * write,
+    )
   }
 }

@@ -176,7 +176,7 @@ export class Listener {
       const address = await this.#addSocket(path === undefined ? { host, port, exclusive, reusePort } : { path })
       if (typeof address === 'object' && address !== null) ({ address: host, port } = address)
     } while (reusePort && this.#servers.length < sockets)
-    this.pauses.start(this.#servers.length)
+    this.pauses.start()
     this.#ticker = setInterval(() => this.#tick(), this.#tickMs).unref()
     return { host, port, reusePort }
   }

@@ -17,10 +17,10 @@ import { onIdleTicks } from '../os/ticker.ts'
 const quietIterations = 2
 /**
  * A steady stream of new connections would keep the detector waiting forever, so it ignores those
- * beyond this number for each listening socket. No more can have queued up during the pause, because
- * this is a socket's maximum backlog.
+ * after this many iterations. No more can have queued up at a socket during the pause, because this
+ * is its maximum backlog.
  */
-const backlogMax = 512
+const iterationsMax = 512
 
 export class PauseDetector {
   readonly #clock: Clock
@@ -29,8 +29,7 @@ export class PauseDetector {
   #pausedMs = 0
   #stopTicks: (() => void) | undefined
   #stalledMs = 0
-  #accepted = 0
-  #acceptedMax = 0
+  #iterations = 0
   #isQuiet = true
   #quietIterations = 0
   /** Callbacks of waiting writes, at most one per connection. */
@@ -43,8 +42,7 @@ export class PauseDetector {
     this.#pauses = pauses
   }
 
-  start(listeningSockets: number): void {
-    this.#acceptedMax = listeningSockets * backlogMax
+  start(): void {
     this.#pausedMs = this.#pauses.pausedMs(this.#clock.monotonicMs())
     this.#stopTicks = onIdleTicks(() => {
       this.#pauses.tick()
@@ -65,7 +63,7 @@ export class PauseDetector {
     if (stalledMs < pauseMsMin || this.#stopTicks === undefined) return
     // A request may have waited through both pauses if the second came before the loop caught up.
     this.#stalledMs = this.isCatchingUp ? this.#stalledMs + stalledMs : stalledMs
-    this.#accepted = 0
+    this.#iterations = 0
     this.#quietIterations = 0
     if (!this.isCatchingUp) setImmediate(this.#iterationEnds)
     this.isCatchingUp = true
@@ -74,7 +72,6 @@ export class PauseDetector {
   /** Call this for each new connection. */
   accepted(): void {
     this.poll()
-    this.#accepted++
     this.#isQuiet = false
   }
 
@@ -84,7 +81,7 @@ export class PauseDetector {
   }
 
   readonly #iterationEnds = (): void => {
-    this.#quietIterations = this.#isQuiet || this.#accepted >= this.#acceptedMax ? this.#quietIterations + 1 : 0
+    this.#quietIterations = ++this.#iterations > iterationsMax || this.#isQuiet ? this.#quietIterations + 1 : 0
     this.#isQuiet = true
     if (this.#quietIterations < quietIterations) return void setImmediate(this.#iterationEnds)
     this.isCatchingUp = false

@@ -183,22 +183,23 @@ test('Client moves a stuck write away from a server that finishes other writes (
 
 test('StallLimit grows with the usual duration, the body and each move, and stays above the pause of a server', () => {
   const limit = new StallLimit()
-  const least = limit.limitMs('write', 0, 0)
+  const least = limit.limitMs('write', 0, 0, 5000)
   assert.ok(least > pauseMsMin && least < 500)
-  assert.ok(limit.limitMs('write', 1_000_000, 0) > 1000)
-  assert.deepEqual([limit.limitMs('get', 0, 1), limit.limitMs('write', 0, 2)], [2 * least, Infinity])
-  assert.ok(limit.limitMs('write', 0, 1) >= 1000, 'The last move of a write outlasts a change of leader')
+  assert.ok(limit.limitMs('write', 1_000_000, 0, 5000) > 1000)
+  assert.deepEqual([limit.limitMs('get', 0, 1, 5000), limit.limitMs('write', 0, 2, 5000)], [2 * least, Infinity])
+  assert.ok(limit.limitMs('write', 0, 1, 5000) >= 1000, 'The last move of a write outlasts a change of leader')
   limit.record('write', 400)
-  assert.deepEqual([limit.limitMs('write', 0, 0), limit.limitMs('get', 0, 0)], [1200, least])
+  assert.deepEqual([limit.limitMs('write', 0, 0, 5000), limit.limitMs('get', 0, 0, 5000)], [1200, least])
 })
 
 test('StallLimit gives a batch a second until one has succeeded, and never less than a write', () => {
   const limit = new StallLimit()
-  assert.equal(limit.limitMs('batch', 0, 0), 1000)
+  assert.equal(limit.limitMs('batch', 0, 0, 5000), 1000)
+  assert.equal(limit.limitMs('batch', 0, 0, 1500), 300)
   limit.record('batch', 100)
-  assert.equal(limit.limitMs('batch', 0, 0), 300)
+  assert.equal(limit.limitMs('batch', 0, 0, 5000), 300)
   limit.record('write', 400)
-  assert.equal(limit.limitMs('batch', 0, 0), 1200)
+  assert.equal(limit.limitMs('batch', 0, 0, 5000), 1200)
 })
 
 test('Failover: a large request leaves a silent server later, but early enough for its deadline', () => {
