@@ -243,7 +243,7 @@ export const questions: readonly Question[] = [
       },
       {
         caseName: 'cluster-slow-node',
-        work: 'strongly consistent requests with one slow node, under the worst fault',
+        work: 'strongly consistent requests with one slow node, under the worst fault of each round',
         against: /etcd/,
         showsEachBaseline: true,
         answer: ({ metric }) => `${slowNodeCost(metric)} ${slowNodeOnset(metric)}`,

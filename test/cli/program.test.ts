@@ -393,7 +393,7 @@ test('import stores valid records, reports invalid lines and exits with an error
   )
   const text = await run(server, ['import', file])
   assert.equal(text.code, 1)
-  assert.match(text.errors, /line 2: is not JSON[\s\S]*2 records stored, 1 failed, 1 already expired/)
+  assert.match(text.errors, /line 2: is not JSON[\s\S]*2 records stored, 1 failed, 1 expired and deleted/)
   assert.deepEqual([...server.values.keys()], ['a', 'c'])
   const { code, output } = await run(server, ['import', file, '-o', 'json'])
   const { read, stored, failed, expired, resumeAfter } = JSON.parse(output)

@@ -10,7 +10,7 @@ import type { HttpClient } from '../../client/http-client.ts'
 import { type CommandContext, clientOf, parsedOption } from '../command-context.ts'
 import { type ExitCode, exitCodeOf, exitCodes, reportFailure } from '../failure.ts'
 import { ProgressBar } from '../progress.ts'
-import { formatBytes, formatCount, formatDuration } from '../quantity.ts'
+import { counted, formatBytes, formatCount, formatDuration } from '../quantity.ts'
 import { integerFrom } from '../settings.ts'
 import { note, print } from '../terminal.ts'
 import { degradedWarning } from './degraded-warning.ts'
@@ -37,7 +37,7 @@ export async function importCommand(context: CommandContext, sourceName: string)
   const concurrency = parsedOption(context, 'concurrency', integerFrom(1, 64), 'a number from 1 to 64') ?? 8
 
   const started = performance.now()
-  const seen = { read: 0, invalid: 0, deleted: 0, expired: 0 }
+  const seen = { read: 0, invalid: 0, deleted: 0, expired: 0, skippedExpired: 0 }
   let shown = 0
   const interruption = new AbortController()
   const client = clientOf(context, concurrency)
@@ -71,7 +71,7 @@ export async function importCommand(context: CommandContext, sourceName: string)
       if (firstLoss !== undefined) progress.note(`${source.nameOf(ordinal, item.record.key)} ${firstLoss}`)
       return importer.add(ordinal, item.record)
     }
-    if (item.kind === 'expired') seen.expired++
+    if (item.kind === 'expired') seen.skippedExpired++
     else if (item.kind === 'problem') {
       seen.invalid++
       showProblem(item.problem)
@@ -106,15 +106,22 @@ export async function importCommand(context: CommandContext, sourceName: string)
   const { resumeAfter } = importer
   const isCutShort = failure !== undefined || interruption.signal.aborted
   const failures = failed + seen.invalid
-  const { read, deleted, expired } = seen
+  const { read, deleted } = seen
+  const expired = seen.expired + seen.skippedExpired
   const summary = { read, stored, deleted, failed: failures, unknown, expired, ...losses.counts(), bytes, resumeAfter }
   const lost = losses.describe()
   if (output === 'json') {
     await print(terminal.stdout, `${JSON.stringify({ ...summary, elapsedMs: Math.round(elapsedMs) })}\n`)
   } else {
-    const others = { deleted, failed: failures, 'with unknown outcome': unknown, 'already expired': expired }
+    const others = {
+      deleted,
+      failed: failures,
+      'with unknown outcome': unknown,
+      'already expired': seen.skippedExpired,
+      'expired and deleted': seen.expired,
+    }
     const parts = [
-      `${formatCount(stored)} records stored`,
+      `${counted(stored, 'record')} stored`,
       ...Object.entries(others).flatMap(([what, count]) => (count > 0 ? `${formatCount(count)} ${what}` : [])),
       ...lost,
     ]

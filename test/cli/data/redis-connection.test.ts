@@ -87,7 +87,7 @@ test('import reads from another host of a Redis Cluster only if that is allowed,
     assert.deepEqual([refused.code, other.received], [2, []])
   }
   const { errors } = await importFrom('localhost', port, ' --cluster-hosts 10.0.0.1,127.0.0.1')
-  assert.match(errors, RegExp(`^reading the primaries of a Redis Cluster: 127.0.0.1:${other.port}\n1 records stored`))
+  assert.match(errors, RegExp(`^reading the primaries of a Redis Cluster: 127.0.0.1:${other.port}\n1 record stored`))
   assert.equal(other.received[0], 'auth sesame')
 })
 

@@ -186,7 +186,7 @@ test('import checks the certificate of rediss://, and takes REDISCLI_AUTH (night
   assert.match((await runImport(...words)).errors, /Cannot read from Redis .*certificate/)
   const env = { NODE_EXTRA_CA_CERTS: authority, REDISCLI_AUTH: password }
   await using trusting = new TestProcess([process.execPath, program, 'import', ...words], { env })
-  assert.match((await trusting.end()).stderr, /^1 records stored;/)
+  assert.match((await trusting.end()).stderr, /^1 record stored;/)
 })
 
 test('import refuses an invalid URL without showing it', async () => {

@@ -54,7 +54,7 @@ test('The SQLite table equals its bucket after writes, deletes, expiries, a kill
   await carts.delete(Uint8Array.of(255, 0))
   await carts.put('cart:2', [2], { ttlMs: 1 })
   await until('a cart expires', async () => (await carts.get('cart:2')) === undefined)
-  assert.match(await copy(), /1 records and 2 deletions exported/)
+  assert.match(await copy(), /1 record and 2 deletions exported/)
   await compare()
 
   // A key changes and changes back around a run that dies, and another one changes for good.
@@ -62,7 +62,7 @@ test('The SQLite table equals its bucket after writes, deletes, expiries, a kill
   const killed = await run(script.replace("db.exec('COMMIT')", "process.kill(process.pid, 'SIGKILL')"))
   assert.equal(killed.signal, 'SIGKILL')
   await carts.put('cart:3', [3])
-  assert.match(await copy(), /1 records and 0 deletions exported/)
+  assert.match(await copy(), /1 record and 0 deletions exported/)
   await compare()
 
   await using load = new Load(2, (writer, count) => {
