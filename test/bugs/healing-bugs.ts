@@ -67,7 +67,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'counts the time of an outage',
     patch: { file: healer, find: 'isOutage ? 0 :', replace: '' },
-    test: story('outage'),
+    test: rule('the time of an outage does not count towards an eviction'),
   },
   {
     name: 'keeps no tombstones for an evicted node',

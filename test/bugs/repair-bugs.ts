@@ -29,7 +29,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'serves from files that it knows to be old',
     plant: () => wrap(ResyncList, 'addAll', (_, done) => done()),
-    test: restoredDisks('reads miss nothing while one node is rolled back again and again'),
+    test: restoredDisks('a node notices its rollback after restarts and writes without any witness'),
   },
   {
     name: 'treats an unknown bucket as deleted in an exchange',

@@ -244,7 +244,9 @@ test('ClusterSim: a down replica gets a write whose coordinator was killed befor
 test('ClusterSim: hints reach their targets despite lost messages (slow)', () => {
   for (const seed of seeds(3)) {
     const keys = Array.from({ length: 40 }, (_, index) => `{tag${index % 4}}key${index}`)
-    const sim = new ClusterSim({ seed: `hints ${seed}`, nodes: 3, operations: 0, faults: [], keys })
+    // Routine exchanges would bring the keys too.
+    const options = { nodes: 3, operations: 0, faults: [], keys, exchangePauseMs: 1e9 }
+    const sim = new ClusterSim({ seed: `hints ${seed}`, ...options })
     sim.start()
     sim.pass(500)
     const [writer, , sleeper] = sim.nodes
@@ -282,9 +284,10 @@ test('ClusterSim: hints reach their targets despite lost messages (slow)', () =>
     )
     sim.network.faults.lossOneIn = 3
     sleeper!.start()
-    sim.pass(120_000)
-    for (const key of keys)
-      assert.ok(Buffer.from(sim.held(sleeper!, key)).includes(key), `seed ${seed}: ${key} is there`)
+    // One hint is in flight, and over half of the attempts cost a timeout. So 40 take two minutes on average.
+    const missing = () => keys.filter((key) => !Buffer.from(sim.held(sleeper!, key)).includes(key))
+    for (let seconds = 0; seconds < 600 && missing().length > 0; seconds += 10) sim.pass(10_000)
+    assert.deepEqual(missing(), [], `seed ${seed}`)
     // The last acknowledgements may be lost, too.
     sim.network.faults.lossOneIn = 0
     sim.pass(20_000)

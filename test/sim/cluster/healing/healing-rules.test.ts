@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { invariantsOf } from '../../../../src/cluster/topology/invariants.ts'
+import { isDriver } from '../../../../src/cluster/topology/move-driver.ts'
 import { changeHealAfter, changeMembers } from '../../../../src/cluster/topology/transitions.ts'
 import { lowerLimits } from '../../../support/limits.ts'
 import type { Flags, LifecycleNode } from '../lifecycle/lifecycle-cluster.ts'
@@ -39,6 +40,18 @@ test('Healing: nobody is evicted while it is off (slow)', () => {
   const [node] = cluster.begin(plain(4), (before) => changeHealAfter(before, 0)) as Four
   cluster.stop(node)
   cluster.expectWait('off')
+})
+
+test('Healing: the time of an outage does not count towards an eviction (slow)', () => {
+  using cluster = new UnattendedCluster('after an outage')
+  const followers = cluster.begin(plain(5)).filter(({ topology, sim }) => !isDriver(topology!, sim.nodeId, () => true))
+  const [early, late] = followers as Four
+  for (const node of [early, late]) cluster.stop(node)
+  cluster.expectWait('outage')
+  cluster.resume(early)
+  cluster.pass(0.8 * healAfterMs)
+  assert.deepEqual([cluster.evictions.length, cluster.standingOf(late)], [0, 'member'])
+  cluster.untilEvicted(late)
 })
 
 test('Healing: nobody is evicted while the reports of the other members do not arrive (slow)', () => {

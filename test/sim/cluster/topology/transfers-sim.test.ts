@@ -143,14 +143,17 @@ test('Transfers: another replica continues where a killed one stopped (slow)', (
 })
 
 test('Transfers: a chunk that is damaged on its way is fetched again (slow)', () => {
-  const fixture = new Fixture('damaged', { exchangePauseMs: 1e9 })
-  // Exchanges compare dots, so they would never notice a wrong value.
-  fixture.onChunk = (entries) => {
-    if (fixture.chunks.length === 2) entries[entries.length - 1]! ^= 1
+  // A large page covers several partitions, and the node thread checks it. A job checks the small ones.
+  for (const options of [{ exchangePauseMs: 1e9 }, slow]) {
+    const fixture = new Fixture('damaged', options)
+    // Exchanges compare dots, so they would never notice a wrong value.
+    fixture.onChunk = (entries) => {
+      if (fixture.chunks.length === 2) entries[Buffer.from(entries).lastIndexOf('....')]! ^= 1
+    }
+    fixture.join()
+    fixture.assertTransferred()
+    assert.ok(fixture.bytesSent > dataBytes + 200_000)
   }
-  fixture.join()
-  fixture.assertTransferred()
-  assert.ok(fixture.bytesSent > dataBytes + 200_000)
 })
 
 test('Transfers: a disk that is restored to before its tables is noticed (slow)', () => {
