@@ -87,7 +87,7 @@ test('Documentation site: every link leads to a file and a heading (nightly)', {
 test('Documentation site: the search finds guides, error codes and methods (nightly)', { skip }, () =>
   browse(async (page) => {
     for (const [query, path] of [
-      ['merge siblings', 'guides/siblings.html'],
+      ['resolve siblings', 'guides/siblings.html'],
       ['QUORUM_NOT_MET', 'reference/errors.html'],
       ['tryLock', 'api/sunwise/lock/functions/tryLock.html'],
     ] as const) {

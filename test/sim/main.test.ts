@@ -20,6 +20,7 @@ test('npm run sim: the last line is a JSON result, and equal arguments give equa
     'acked',
     'faults',
     'evictions',
+    'declarations',
     'settledReads',
     'coldReads',
     'hash',
