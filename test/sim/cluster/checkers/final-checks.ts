@@ -248,7 +248,12 @@ function checkQuiet(sim: ClusterSim): void {
   }
   // This loop lets time pass, in which a watcher may begin to list its keys. So it comes last.
   for (const { name, node } of sim.nodes) {
-    const isIdle = (): boolean => node.repair.exchanges.isIdle && node.localShards.pendingCount === 0
+    // Over a slow link, routine exchanges overlap without end. So each partition must be free once.
+    let busy = [...sim.topology.partitions.keys()]
+    const isIdle = (): boolean => {
+      busy = busy.filter((partition) => node.repair.exchanges.comparedWith(partition) !== undefined)
+      return busy.length === 0 && node.localShards.pendingCount === 0
+    }
     // After a lost disk, a node compares every partition with every other replica. Over a slow
     // link that takes more than a minute, so the node gets more time while it makes progress.
     for (

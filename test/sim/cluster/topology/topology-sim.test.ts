@@ -4,6 +4,7 @@ import { test } from 'node:test'
 import { expectCoverage } from '../../../runner/quotas.ts'
 import { cases, seeds } from '../../../tier.ts'
 import { ClusterSim, type ClusterSimOptions } from '../cluster-sim.ts'
+import { absenceKinds } from '../faults/absences.ts'
 import { changeKinds, faultKinds, losingKinds } from '../faults/fault-kinds.ts'
 import { profileOf } from '../profile.ts'
 
@@ -59,7 +60,8 @@ test('ClusterSim: sweep seeds with one membership change break no guarantee (nig
     const profile = profileOf(String(seed), 400)
     // Half of the faults are changes of members. Clients are slow, so that they are active while
     // data moves.
-    const others = profile.faults.filter((kind) => !losingKinds.some((losing) => losing === kind))
+    // A lost disk or a long absence would need a second change.
+    const others = profile.faults.filter((kind) => ![...losingKinds, ...absenceKinds].some((other) => other === kind))
     const faults = [...others, ...others.map(() => 'members' as const), ...changeKinds]
     const nodes = profile.nodes + 1
     const slow = { clients: 8, thinkMsMax: 1000 }
