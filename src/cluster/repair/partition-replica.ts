@@ -160,7 +160,6 @@ export class PartitionReplica {
   /** Adopts the partition's state in a new topology. */
   adopt(assignment: PartitionState, topology: TopologySummary): void {
     const { self } = this.#inputs
-    const before = this.#assignment
     this.#assignment = assignment
     this.#topology = topology
     this.others = []
@@ -168,7 +167,7 @@ export class PartitionReplica {
     // `stability` selects all nodes that may have data: during a move, both the old and the new
     // replicas.
     const holders = replicasOf(assignment, 'stability')
-    if (!holders.includes(self)) return this.#release(before)
+    if (!holders.includes(self)) return this.#release()
     if (!this.isHeld) this.#on('assigned')
     this.others = holders.filter((other) => other !== self)
     this.#isNew = !assignment.old.includes(self) && !readSet(assignment).includes(self)
@@ -193,17 +192,19 @@ export class PartitionReplica {
   }
 
   /** Handles a topology in which this node does not hold the partition. */
-  #release(before: PartitionState): void {
+  #release(): void {
     // The replicas may have changed again, so the targets of the hand-over are chosen again.
     if (this.#state === 'leaving') return this.#handOverSince(this.wanted!.since)
     if (!this.isHeld) return
+    // A hand-over that began in the clean-up stage goes on. Any other replica has taken writes until
+    // now, as an evicted node may have, so its earlier exchanges do not count.
+    const since = this.wanted?.isHandingOver ? this.wanted.since : this.#topology.epoch
     this.wanted = undefined
     // A shard accepts no data from other nodes before it has a dot set, so there is nothing to hand
     // over.
     if (this.#tracked === 'no') return this.#on('withdrawn')
     this.#on('unassigned')
-    // The hand-over began with the clean-up stage, so the exchanges since that stage still count.
-    this.#handOverSince(before.stage === 'cleanUp' ? before.since : this.#topology.epoch)
+    this.#handOverSince(since)
   }
 
   /** Call when the shard has a dot set: one from a track command, or one from an earlier process run. */

@@ -71,6 +71,22 @@ test('PartitionReplica: goes only after a majority got its data since it was una
   assert.ok(fixture.replica.finishHandoff())
 })
 
+test('PartitionReplica: exchanges during a clean-up count as a hand-over only if the replica was leaving then', () => {
+  const isHandedOver = (old: string[], added: string[]): boolean => {
+    const fixture = fixtureIn('complete')
+    fixture.epoch = 5
+    fixture.assign(old, 'cleanUp', added)
+    fixture.sent.set('n1', 5).set('n2', 5)
+    // The node is cut off, and evicted. Its next topology is much later.
+    fixture.epoch = 15
+    fixture.assign(elsewhere)
+    return fixture.replica.finishHandoff()
+  }
+  assert.equal(isHandedOver(here, elsewhere), true)
+  assert.equal(isHandedOver(elsewhere, here), false)
+  assert.equal(isHandedOver([...here, 'n3'], here), false)
+})
+
 test('PartitionReplica: a sole holder starts a dot set over all its data when a node joins', () => {
   const fixture = fixtureIn('empty')
   fixture.assign(['n0'])
