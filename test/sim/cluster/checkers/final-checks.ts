@@ -140,7 +140,8 @@ function passUntilQuiet(sim: ClusterSim, limitMs: number): void {
         pendingCount + coordinator.parts.budget.bytes === 0 &&
         repair.hints.count === 0 &&
         !repair.hints.isLoading &&
-        repair.tracker.dirtyCount === 0,
+        repair.tracker.dirtyCount === 0 &&
+        repair.replicaManager.leftOver.length === 0,
     )
   // By then each waiting request has a response or has failed, and all messages have arrived.
   do sim.pass(quietStepMs)

@@ -112,6 +112,12 @@ test('MergingHistory: a read of another site may miss a write, but a read of all
   assert.equal(problemOf([increment], undefined, undefined, 'all'), 'increment is lost')
 })
 
+test('MergingHistory: the TTL of a write to another field excuses a loss', () => {
+  const other = { ...increment, label: 'other', field: 'other', ttlMs: 50 }
+  assert.equal(problemOf([increment, other]), undefined)
+  assert.equal(problemOf([increment, { ...other, ttlMs: 5000 }]), 'increment is lost')
+})
+
 test('MergingHistory: an expiry excuses a loss only once it may have passed', () => {
   const lasting = { ...increment, ttlMs: 3000 }
   assert.equal(problemOf([lasting]), 'increment is lost')

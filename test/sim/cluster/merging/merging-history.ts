@@ -105,10 +105,12 @@ export class MergingHistory {
     for (const read of this.reads) {
       const writes = byKey.get(read.key) ?? []
       checkExpiry(read, writes, isStrict)
+      // A key expires as a whole, whichever field was written with the TTL.
+      const mayBeExpired = writes.some((write) => mayHaveExpired(write, read, clocks))
       const names = new Set([...read.fields.keys(), ...writes.flatMap(({ field }) => field ?? [])])
       for (const name of read.only === undefined ? names : [read.only]) {
         const own = writes.filter(({ field }) => field === undefined || field === name)
-        const problem = problemOf(read, read.fields.get(name), own, isStrict, clocks)
+        const problem = problemOf(read, read.fields.get(name), own, isStrict, clocks, mayBeExpired)
         if (problem === undefined) continue
         const all = own.map(({ label, beganMs, ack }) => `\n  ${label} ${beganMs.toFixed(1)}..${ack?.atMs.toFixed(1)}`)
         throw new HistoryViolation(
@@ -217,6 +219,7 @@ function problemOf(
   writes: readonly MergingWrite[],
   isStrict: boolean,
   clocks: Clocks,
+  mayBeExpired: boolean,
 ): string | undefined {
   const zeros = writes.filter(({ ifAbsent, value }) => ifAbsent && value === undefined)
   const isCounter = zeros.length > 0 || writes.some(({ digit }) => digit !== undefined)
@@ -238,7 +241,7 @@ function problemOf(
     const removal = removalOf(write, read, removals, isStrict)
     if (removal !== undefined) return `${write.label} is back after ${removal.label}`
   }
-  if (writes.some((write) => mayHaveExpired(write, read, clocks))) return undefined
+  if (mayBeExpired) return undefined
   // A concurrent put may hide another one, but then the field has a value.
   const mayRemove = removals.filter(({ value }) => value === undefined)
   const mayBeRemoved = (write: MergingWrite): boolean =>
