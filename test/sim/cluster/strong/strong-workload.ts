@@ -66,6 +66,8 @@ const thinkMsDefault = 200
 const timeoutsMs = [100, 300, 300, 1000, 3000]
 /** While only one node is faulty, no request at another node may take longer. */
 const latencyMsMax = 1000
+/** A leader that is slow too, and has not noticed it yet, may make a request wait for seven syncs of 150 ms. */
+const slowLeaderMsMax = 1050
 const impatiencesMs = [2, 30, 400]
 const repeatPausesMs = [1, 50, 800]
 const attemptsMax = 4
@@ -305,7 +307,8 @@ export class StrongWorkload {
               fail(`${response.code} (${response.message})`)
             return end(false)
           }
-          if (events.nowMs - beganMs > latencyMsMax && !isHealed) fail(`took ${Math.round(events.nowMs - beganMs)} ms`)
+          const limitMs = latencyMsMax + (sim.options.faults.includes('slowNode') ? slowLeaderMsMax : 0)
+          if (events.nowMs - beganMs > limitMs && !isHealed) fail(`took ${Math.round(events.nowMs - beganMs)} ms`)
           this.#take(request, response)
           const isLost = this.#mayRepeat(pending) && random.chance(1, 6)
           end(!isLost)
