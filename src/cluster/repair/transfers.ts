@@ -149,7 +149,7 @@ const muchBytes = 8 * 1024 * 1024
 const slowdown = { factor: 16, factorInRebuild: 2, secondsMax: 0.25 }
 /**
  * A large chunk has `scale` times the size of a small one, but at most `secondsMax` of the repair rate.
- * It follows only a chunk that took at most `afterMsMax`.
+ * It follows only a full chunk that took at most `afterMsMax`.
  */
 const largeChunk = { scale: 4, secondsMax: 0.1, afterMsMax: responseTimeoutMs / 8 }
 const saveIntervalMs = 1000
@@ -378,7 +378,13 @@ export class Transfers {
     const request = { partitions, bucketId, prefix: noBytes, after, ...size, borrows: true }
     const askedMs = clock.monotonicMs()
     replicas.of(from).page(request, this.#call, (error, page) => {
-      this.#latest = { tookMs: clock.monotonicMs() - askedMs, isCongested: page?.isCongested === true }
+      const tookMs = clock.monotonicMs() - askedMs
+      // A chunk that is not full, as of empty partitions, is quick even on a slow disk or link.
+      const isShort = page !== undefined && page.end === undefined
+      this.#latest = {
+        tookMs: isShort ? Math.max(tookMs, this.#latest.tookMs) : tookMs,
+        isCongested: page?.isCongested === true,
+      }
       const chunks =
         page && (page.covered > 1 || isProgress(after, page.end)) ? chunksOf(page, partitions, crc32) : undefined
       if (page === undefined || chunks === undefined) {

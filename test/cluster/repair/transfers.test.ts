@@ -56,6 +56,8 @@ class Fixture {
   readonly stored: string[] = []
   readonly budget: RepairBudget
   isCongested = false
+  /** The bucket that has no keys, if any. */
+  emptyBucketId: number | undefined
   hasUrgentTables = false
   refusesTables = false
   /** Whether the shard leaves one key of each table to a merge, which fails. */
@@ -164,8 +166,10 @@ class Fixture {
     if (!this.silent.has(to)) this.#responses.push(() => this.#calls.end(id, this.#responseOf(to, request)))
   }
 
-  #responseOf(to: string, { after, limit }: ReplicaListRequest): ResponseFrame | SunwiseError {
+  #responseOf(to: string, { after, limit, bucketId }: ReplicaListRequest): ResponseFrame | SunwiseError {
     if (this.failing.has(to)) return refusedBy(to, { code: 'NOT_READY', outcome: 'none' })
+    if (bucketId === this.emptyBucketId)
+      return pageResultOf({ covered: 1, end: undefined, entries: new Uint8Array(0), checksum: 77 }, 0)
     const first = after === undefined ? 0 : keys.findIndex((key) => key > `${Buffer.from(after)}`)
     const page = first < 0 ? [] : keys.slice(first, first + limit)
     const entries = new ByteWriter()
@@ -388,4 +392,14 @@ test('Transfers: a join takes large chunks from an idle source, but not over a s
     return fixture.requested.length
   })
   assert.deepEqual({ near, far }, { near: 3, far: 8 })
+})
+
+test('Transfers: a quick response without keys does not make the next chunk large', () => {
+  const fixture = new Fixture(undefined, 1e9)
+  fixture.emptyBucketId = 1
+  fixture.transfers.adopt(topologyAt('streaming', 5))
+  assert.deepEqual(
+    fixture.pass(1000).requested.map(({ bucketId, after }) => `${bucketId} ${after}`),
+    ['1 ', '4 ', '4 {moved}0511'],
+  )
 })
