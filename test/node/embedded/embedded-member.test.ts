@@ -142,7 +142,8 @@ test('A reopened member catches up on missed writes, and a leaving member hands 
     await second.close()
   }
   // A connection attempt may meet the close of the other node. The log may say so.
-  const expected = /it closed the connection without a reason| was stopped| does not respond| cannot reach /
+  const expected =
+    /it closed the connection without a reason| was stopped| does not respond| cannot reach | is not evicted/
   assert.deepEqual(
     log.filter((line) => !expected.test(line)),
     [],

@@ -63,11 +63,15 @@ test('With one node dead and one disk full, status and metrics say what clients 
   assert.match((await status()).summary, /^Some requests to db1 fail with [A-Z_]+\. Since .* db3 is down/)
 
   await giveOrder(paths.orders, 0, 'full 600000')
-  await until('puts fail, and the metrics say so', async () => {
+  // The disk reports free space, so db2 accepts writes again after each pause, until one of them fails.
+  await until('puts fail, and the metrics and the status say so', async () => {
     const { status: code } = await db1.request('PUT', '/v1/kv/default/new', 'value')
-    return code >= 500 && (await textOf('/metrics')).includes('sunwise_failing_keys_ratio{operation="write"} 1\n')
+    return (
+      code >= 500 &&
+      (await textOf('/metrics')).includes('sunwise_failing_keys_ratio{operation="write"} 1\n') &&
+      /^Writes that add data fail for all keys .* full on db2, and db3 is down/.test((await status()).summary)
+    )
   })
   assert.match(await textOf('/metrics'), /^sunwise_failing_keys_ratio{operation="read"} 0$/m)
   assert.equal(await textOf('/v1/kv/default/0'), 'value')
-  assert.match((await status()).summary, /^Writes that add data fail for all keys .* full on db2, and db3 is down/)
 })
