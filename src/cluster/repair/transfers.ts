@@ -42,7 +42,7 @@ import { IngestFlag } from '../../engine/storage/partitions/ingests.ts'
 import type { Catalog, CatalogEdit, Clock, Crc32, Done, Shards } from '../../env.ts'
 import type { ResolvedBucket } from '../../model/requests.ts'
 import { partitionOfKey, shardOfPartition } from '../../model/slots.ts'
-import { type LocalShards, upTo } from '../replica/local-shards.ts'
+import { type LocalShards, type StoredPage, upTo } from '../replica/local-shards.ts'
 import { CallError } from '../replica/peer-calls.ts'
 import type { ReplicaCall } from '../replica/replica.ts'
 import type { ReplicaMap } from '../replica/replica-map.ts'
@@ -378,13 +378,7 @@ export class Transfers {
     const request = { partitions, bucketId, prefix: noBytes, after, ...size, borrows: true }
     const askedMs = clock.monotonicMs()
     replicas.of(from).page(request, this.#call, (error, page) => {
-      const tookMs = clock.monotonicMs() - askedMs
-      // A chunk that is not full, as of empty partitions, is quick even on a slow disk or link.
-      const isShort = page !== undefined && page.end === undefined
-      this.#latest = {
-        tookMs: isShort ? Math.max(tookMs, this.#latest.tookMs) : tookMs,
-        isCongested: page?.isCongested === true,
-      }
+      this.#recordLatest(clock.monotonicMs() - askedMs, page)
       const chunks =
         page && (page.covered > 1 || isProgress(after, page.end)) ? chunksOf(page, partitions, crc32) : undefined
       if (page === undefined || chunks === undefined) {
@@ -406,6 +400,15 @@ export class Transfers {
       const isWanted = ({ partition }: PageChunk): boolean => transfers.includes(this.#transfers.get(partition)!)
       this.#addChunks(stream, bucketId, chunks.filter(isWanted))
     })
+  }
+
+  #recordLatest(tookMs: number, page: StoredPage | undefined): void {
+    // A chunk that is not full, as of empty partitions, is quick even on a slow disk or link.
+    const isShort = page !== undefined && page.end === undefined
+    this.#latest = {
+      tookMs: isShort ? Math.max(tookMs, this.#latest.tookMs) : tookMs,
+      isCongested: page?.isCongested === true,
+    }
   }
 
   /**
