@@ -205,7 +205,8 @@ test('An application that returns with an empty disk says what it waits for, and
   await using lost = await openAt('lost', setup)
   await lost.close()
   const printed = t.mock.method(console, 'error', () => {})
-  const advice = new RegExp(`already has this address.*\`replaces\` ${lost.nodeId}`)
+  // If its join got far enough, the lost member may have the only copy of a write. It then needs a forced removal.
+  const advice = new RegExp(`already has this address.*(\`replaces\`|cluster remove) ${lost.nodeId}`)
   await assert.rejects(openAt('empty', { ...setup, joinTimeoutMs: 8_000 }), { code: 'TIMEOUT', message: advice })
   assert.match(String(printed.mock.calls[0]?.arguments[0]), /^sunwise: waiting (to join|for)/)
   // The same directory and the same port are free again.
