@@ -175,7 +175,7 @@ export class Transfers {
   #lastId = 0
   #isBeginning = false
   #isReady = false
-  /** How the latest request for a chunk went. The first chunk is small. */
+  /** How the latest requests for chunks went: see `#recordLatest`. Chunks are small until a full one was quick. */
   #latest = { tookMs: Number.POSITIVE_INFINITY, isCongested: false }
   /** The result of `#findMissingCopy` when the latest stream began. */
   #isCopyMissing = false
@@ -403,7 +403,8 @@ export class Transfers {
   }
 
   #recordLatest(tookMs: number, page: StoredPage | undefined): void {
-    // A chunk that is not full, as of empty partitions, is quick even on a slow disk or link.
+    // A chunk that is not full, such as that of an empty partition, is quick even on a slow disk. So it
+    // can only show that the source is slow.
     const isShort = page !== undefined && page.end === undefined
     this.#latest = {
       tookMs: isShort ? Math.max(tookMs, this.#latest.tookMs) : tookMs,

@@ -60,7 +60,7 @@ test('ClusterSim: sweep seeds with one membership change break no guarantee (nig
     const profile = profileOf(String(seed), 400)
     // Half of the faults are changes of members. Clients are slow, so that they are active while
     // data moves.
-    // A lost disk or a long absence would need a second change.
+    // A lost disk or an eviction would need a second change.
     const others = profile.faults.filter((kind) => ![...losingKinds, ...absenceKinds].some((other) => other === kind))
     const faults = [...others, ...others.map(() => 'members' as const), ...changeKinds]
     const nodes = profile.nodes + 1
