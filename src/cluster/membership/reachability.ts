@@ -11,7 +11,8 @@
  *   silent     a member is silent if it has not responded for `silenceMs`, or if its connection was
  *              lost. It stays silent until it responds, whatever gossip says
  *   gone       a silent member, `silenceMs` after a response was due or its connection was lost.
- *              Requests that may degrade leave it out
+ *              Requests that may degrade leave it out. A node that has just started waits longer,
+ *              because the members may be starting too
  *   gossip     a member that gossip suspects or declares dead stays alive while it responds here
  *
  * The object has no thread, clock or socket of its own: its caller reports events and calls `tick`.
@@ -33,7 +34,7 @@ export type ReachabilityOptions = {
 
 /** Time without an expected response after which a member is silent. */
 export const silenceMs = 1500
-/** Time after its start in which this node waits for the first response of a member. */
+/** Longest time that this node waits for the first response of a member. */
 const firstResponseMs = 10_000
 /** Time after which a member that owes a response is pinged, and between the pings that follow. */
 const slowMs = 250
@@ -51,6 +52,8 @@ const idlePingsMax = 8
 /** What this node has observed of another member. Times are on the clock of `#awakeMs`. */
 type Peer = {
   isSilent: boolean
+  /** Whether it was a member when this node started, and has neither responded nor said that it stopped. */
+  mayBeStarting: boolean
   /** When the member counts as gone, unless it responds. Infinite while nothing is amiss. */
   goneAtMs: number
   respondedMs: number
@@ -68,6 +71,7 @@ export class Reachability {
   readonly #options: ReachabilityOptions
   /** The other members of the topology. */
   #peers = new Map<string, Peer>()
+  #hasAdopted = false
 
   constructor(options: ReachabilityOptions) {
     this.#options = options
@@ -84,6 +88,7 @@ export class Reachability {
     const intervalMs = idleIntervalMs(others.length)
     const added = (index: number): Peer => ({
       isSilent: false,
+      mayBeStarting: !this.#hasAdopted,
       goneAtMs: this.#awakeMs + firstResponseMs,
       respondedMs: Number.NEGATIVE_INFINITY,
       heardMs: Number.NEGATIVE_INFINITY,
@@ -94,6 +99,7 @@ export class Reachability {
       pingedMs: this.#awakeMs - (intervalMs * index) / others.length,
     })
     this.#peers = new Map(others.map((nodeId, index) => [nodeId, this.#peers.get(nodeId) ?? added(index)]))
+    this.#hasAdopted = true
   }
 
   /**
@@ -185,6 +191,7 @@ export class Reachability {
       peer.slowAtMs = this.#awakeMs
     }
     peer.isSilent = false
+    peer.mayBeStarting = false
     peer.goneAtMs = Number.POSITIVE_INFINITY
     peer.respondedMs = this.#awakeMs
     peer.expectedMs = Number.POSITIVE_INFINITY
@@ -198,13 +205,15 @@ export class Reachability {
 
   #onSilent(peer: Peer): void {
     peer.isSilent = true
-    if (peer.goneAtMs === Number.POSITIVE_INFINITY) peer.goneAtMs = Math.min(peer.expectedMs, this.#awakeMs) + silenceMs
+    if (peer.mayBeStarting) return
+    peer.goneAtMs = Math.min(peer.goneAtMs, Math.min(peer.expectedMs, this.#awakeMs) + silenceMs)
   }
 
   /** Called every 20 to 100 ms. */
   tick(): void {
     for (const [nodeId, peer] of this.#peers) {
       const gossiped = this.#options.membership.stateOf(nodeId)
+      if (gossiped === 'left') peer.mayBeStarting = false
       if (gossiped === 'left' || this.#awakeMs - peer.expectedMs >= silenceMs) this.#onSilent(peer)
       // Do not ping a node that is down. Gossip detects when it returns.
       const isDown = gossiped === undefined || gossiped === 'left' || (gossiped === 'dead' && peer.isSilent)

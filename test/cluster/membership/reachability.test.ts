@@ -25,9 +25,9 @@ class Fixture {
     },
   })
 
-  constructor(peers: number) {
+  constructor(peers: number, ageMs = 2000) {
     this.reachability.adopt(['self', ...Array.from({ length: peers }, (_, index) => `p${index}`)])
-    this.pass(2000)
+    this.pass(ageMs)
     this.pings = 0
   }
 
@@ -135,4 +135,37 @@ test('Reachability: a member in another site is overdue later', () => {
   assert.equal(reachability.isOverdue('p0'), false)
   fixture.pass(tickMs)
   assert.equal(reachability.isOverdue('p0'), true)
+})
+
+/** Returns the time until a member is gone. */
+function timeUntilGoneMs(fixture: Fixture, peer: string): number {
+  const beganMs = fixture.nowMs
+  while (!fixture.reachability.isGone(peer) && fixture.nowMs < beganMs + 60_000) fixture.pass(tickMs)
+  return fixture.nowMs - beganMs
+}
+
+test('Reachability: a node that has just started waits ten seconds for a member, unless that one has stopped', () => {
+  const fixture = new Fixture(2, 0)
+  for (const peer of ['p0', 'p1']) {
+    fixture.mute.add(peer)
+    fixture.reachability.lost(peer)
+  }
+  fixture.gossip.set('p1', 'left')
+  assert.equal(timeUntilGoneMs(fixture, 'p1'), tickMs + silenceMs)
+  timeUntilGoneMs(fixture, 'p0')
+  assert.equal(fixture.nowMs, 10_000)
+})
+
+test('Reachability: a new member that fails before its first response is gone as soon as any other', () => {
+  for (const [fail, expectedMs] of [
+    [(fixture: Fixture) => fixture.reachability.lost('new'), silenceMs],
+    [(fixture: Fixture) => fixture.reachability.requested('new'), silenceMs],
+    [(fixture: Fixture) => fixture.gossip.set('new', 'left'), tickMs + silenceMs],
+  ] as const) {
+    const fixture = new Fixture(0)
+    fixture.mute.add('new')
+    fixture.reachability.adopt(['self', 'new'])
+    fail(fixture)
+    assert.equal(timeUntilGoneMs(fixture, 'new'), expectedMs, String(fail))
+  }
 })
