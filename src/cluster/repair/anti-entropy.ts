@@ -138,11 +138,6 @@ export class AntiEntropy {
     this.#nextUrgentMs = options.clock.monotonicMs() + Math.min(pauseMs, failedPauseMs)
   }
 
-  /** Whether no exchange is running. */
-  get isIdle(): boolean {
-    return this.#running.size === 0
-  }
-
   /** Returns the peer that a partition is being compared with. */
   comparedWith(partition: number): string | undefined {
     return this.#running.get(partition)?.peer

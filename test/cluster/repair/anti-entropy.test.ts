@@ -288,7 +288,8 @@ test('AntiEntropy: compares all partitions of a move in a message per peer, with
   assert.ok(cut.every((partition) => epochsOf(partition).every((epoch) => epoch === 0)))
   fixture.pass(5000)
   assert.ok(partitions.every((partition) => epochsOf(partition).every((epoch) => epoch === 5)))
-  assert.ok(fixture.exchanges.isIdle && fixture.messages < 12, `${fixture.messages} messages`)
+  assert.ok(partitions.every((partition) => fixture.exchanges.comparedWith(partition) === undefined))
+  assert.ok(fixture.messages < 12, `${fixture.messages} messages`)
 })
 
 /** Returns a node that shares 64 partitions with n1 and n2. */
