@@ -18,7 +18,7 @@ import { speedCodec } from '../../src/cluster/membership/speed-messages.ts'
 import { peerProgressCodec } from '../../src/cluster/repair/peer-progress.ts'
 import { rollbackCodec } from '../../src/cluster/repair/rollback-messages.ts'
 import { runsCodec } from '../../src/cluster/repair/run-history.ts'
-import { transfersCodec } from '../../src/cluster/repair/transfers.ts'
+import { transfersCodec } from '../../src/cluster/repair/transfers-format.ts'
 import {
   attestedPartitionsMax,
   comparedNodesMax,

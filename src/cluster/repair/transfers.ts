@@ -20,9 +20,7 @@
  * another replica or after a restart. If no replica returns a chunk, the exchange repairs the
  * remaining keys.
  *
- * Each chunk waits for the repair budget. A chunk from a congested replica (replica/congestion.ts)
- * costs many times its size, so transfers yield to the requests of clients, but never stop. While
- * keys lack a copy, transfers yield much less, because a further failure could lose those keys.
+ * Transfers yield to the requests of clients, but never stop (chunk-pacer.ts).
  *
  * A move stops when this node lacks space (move-space.ts). No exchange takes over then, because it
  * would bring the same data.
@@ -30,27 +28,26 @@
  * The class has no thread: `adopt` and `tick` drive it.
  */
 
-import * as v from 'valibot'
 import { copyOf, noBytes } from '../../base/bytes.ts'
-import { Codec } from '../../base/codec.ts'
-import { bytes, type Infer, integer, list, maybe, u32 } from '../../base/shape.ts'
 import { isMovingIn, isRebuild, unsettledOf } from '../../cluster/topology/moves.ts'
 import type { PartitionState, Topology } from '../../cluster/topology/topology.ts'
 import { type Durability, Limits, RepairLimits } from '../../config.ts'
 import { compareKeys } from '../../engine/shard/key-range.ts'
 import { IngestFlag } from '../../engine/storage/partitions/ingests.ts'
-import type { Catalog, CatalogEdit, Clock, Crc32, Done, Shards } from '../../env.ts'
+import type { Catalog, Clock, Crc32, Done, Shards } from '../../env.ts'
 import type { ResolvedBucket } from '../../model/requests.ts'
 import { partitionOfKey, shardOfPartition } from '../../model/slots.ts'
-import { type LocalShards, type StoredPage, upTo } from '../replica/local-shards.ts'
+import { type LocalShards, upTo } from '../replica/local-shards.ts'
 import { CallError } from '../replica/peer-calls.ts'
 import type { ReplicaCall } from '../replica/replica.ts'
 import type { ReplicaMap } from '../replica/replica-map.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import { type PageChunk, ShardIngest, type UnmergedEntry } from '../replica/shard-ingest.ts'
+import { ChunkPacer, chunkTimeoutMs } from './chunk-pacer.ts'
 import type { MoveSpace } from './move-space.ts'
 import { chunksOf } from './page-chunks.ts'
 import type { RepairBudget } from './repair-budget.ts'
+import { readTransfers, type StoredTransfer, type TransferCursor, transfersEdit } from './transfers-format.ts'
 
 export type TransfersOptions = {
   readonly self: string
@@ -71,26 +68,6 @@ export type TransfersOptions = {
   /** Durability for buckets that do not set one. */
   readonly durability: Durability
 }
-
-/** A position after a key of a bucket, or at the beginning of the bucket. Buckets with lower ids are complete. */
-const cursorShape = v.object({ bucketId: u32, after: maybe(bytes(1, Limits.keyBytesMax)) })
-export type TransferCursor = Infer<typeof cursorShape>
-
-const storedShape = v.object({
-  partition: integer(0, Limits.partitions - 1),
-  /**
-   * The epoch in which the partition entered its **stage**, the current step of its move to other
-   * nodes. An entry of another epoch is ignored, because the partition may have been dropped in
-   * between.
-   */
-  since: u32,
-  /** Undefined: the transfer is complete. */
-  cursor: maybe(cursorShape),
-})
-export type StoredTransfer = Infer<typeof storedShape>
-
-/** The catalog row. If it cannot be decoded, all transfers start again. */
-export const transfersCodec = new Codec(2, list(storedShape, Limits.partitions))
 
 type Transfer = {
   readonly partition: number
@@ -124,14 +101,10 @@ type Stream = {
   readonly untilMs: number
 }
 
-const rowKey = 'transfers'
-/** A shard needs about a millisecond to return this number of keys. */
-const keysPerChunk = 512
 /** A slow stream ends its table after this time. That bounds the work that a crash undoes. */
 const streamMsMax = 5000
 /** An ingest may wait for compactions. */
 const ingestTimeoutMs = 30_000
-const responseTimeoutMs = 5000
 const pauseMs = 500
 /** After this number of consecutive failures, the exchange does the rest. */
 const failuresMax = 12
@@ -145,19 +118,13 @@ const unavailableWeight = 1 / 8
 const avoidMs = 5000
 /** The threshold of `hasCopiedMuch`, unless the repair rate allows fewer bytes per second. */
 const muchBytes = 8 * 1024 * 1024
-/** Congestion divides the rate by one of these factors. One chunk adds a pause of at most `secondsMax`. */
-const slowdown = { factor: 16, factorInRebuild: 2, secondsMax: 0.25 }
-/**
- * A large chunk has `scale` times the size of a small one, but at most `secondsMax` of the repair rate.
- * It follows only a full chunk that took at most `afterMsMax`.
- */
-const largeChunk = { scale: 4, secondsMax: 0.1, afterMsMax: responseTimeoutMs / 8 }
 const saveIntervalMs = 1000
 const beginning: TransferCursor = { bucketId: 0, after: undefined }
 
 export class Transfers {
   readonly #options: TransfersOptions
   readonly #call: ReplicaCall
+  readonly #pacer: ChunkPacer
   readonly #transfers = new Map<number, Transfer>()
   /** Transfers that the previous process run saved, until this process run continues them. */
   readonly #stored: Map<number, StoredTransfer>
@@ -175,8 +142,6 @@ export class Transfers {
   #lastId = 0
   #isBeginning = false
   #isReady = false
-  /** How the latest requests for chunks went: see `#recordLatest`. Chunks are small until a full one was quick. */
-  #latest = { tookMs: Number.POSITIVE_INFINITY, isCongested: false }
   /** The result of `#findMissingCopy` when the latest stream began. */
   #isCopyMissing = false
   #lacksSpace = false
@@ -187,10 +152,9 @@ export class Transfers {
   /** @throws CATALOG_CORRUPT, DISK_FAILED */
   constructor(options: TransfersOptions) {
     this.#options = options
-    this.#call = { purpose: 'repair', timeoutMs: responseTimeoutMs, throttle: options.budget.throttle('moves') }
-    const row = options.catalog.get(rowKey)
-    const stored = row === undefined ? undefined : transfersCodec.decode(row)
-    this.#stored = new Map((stored ?? []).map((each) => [each.partition, each]))
+    this.#call = { purpose: 'repair', timeoutMs: chunkTimeoutMs, throttle: options.budget.throttle('moves') }
+    this.#pacer = new ChunkPacer(options.budget)
+    this.#stored = new Map(readTransfers(options.catalog).map((each) => [each.partition, each]))
   }
 
   /** Adopts a new topology: starts to fill new partitions, and cancels obsolete transfers. */
@@ -369,16 +333,16 @@ export class Transfers {
     const { replicas, clock, crc32 } = this.#options
     const { bucketId, after } = cursor
     const transfer = stream.transfers[stream.at]!
-    const scale = this.#chunkScale()
+    const { keysMax, bytesMax, isLarge } = this.#pacer.nextSize(this.#isCopyMissing)
     // The rest of a partition would often leave most of a large chunk empty.
-    const mayShare = after === undefined || scale > 1
+    const mayShare = after === undefined || isLarge
     const transfers = [transfer, ...(mayShare ? this.#followersOf(stream, from, bucketId) : [])]
     const partitions = transfers.map(({ partition }) => partition)
-    const size = { withValues: true, limit: scale * keysPerChunk, bytesMax: scale * RepairLimits.transferChunkBytesMax }
+    const size = { withValues: true, limit: keysMax, bytesMax }
     const request = { partitions, bucketId, prefix: noBytes, after, ...size, borrows: true }
     const askedMs = clock.monotonicMs()
     replicas.of(from).page(request, this.#call, (error, page) => {
-      this.#recordLatest(clock.monotonicMs() - askedMs, page)
+      this.#pacer.record(clock.monotonicMs() - askedMs, page)
       const chunks =
         page && (page.covered > 1 || isProgress(after, page.end)) ? chunksOf(page, partitions, crc32) : undefined
       if (page === undefined || chunks === undefined) {
@@ -395,41 +359,11 @@ export class Transfers {
         stream.reached.set(each, { bucketId: bucketId + 1, after: undefined })
       if (end !== undefined) stream.reached.set(transfers[covered - 1]!, { bucketId, after: copyOf(end) })
       this.#bytesInEpoch += entries.length
-      if (page.isCongested) this.#yieldToClients(entries.length)
+      if (page.isCongested) this.#pacer.yieldToClients(entries.length, this.#isCopyMissing)
       // A new topology may have cancelled some of the transfers while the request was in flight.
       const isWanted = ({ partition }: PageChunk): boolean => transfers.includes(this.#transfers.get(partition)!)
       this.#addChunks(stream, bucketId, chunks.filter(isWanted))
     })
-  }
-
-  #recordLatest(tookMs: number, page: StoredPage | undefined): void {
-    // A chunk that is not full, such as that of an empty partition, is quick even on a slow disk. So it
-    // can only show that the source is slow.
-    const isShort = page !== undefined && page.end === undefined
-    this.#latest = {
-      tookMs: isShort ? Math.max(tookMs, this.#latest.tookMs) : tookMs,
-      isCongested: page?.isCongested === true,
-    }
-  }
-
-  /**
-   * Returns the factor for the size of the next chunk. Each chunk wakes four threads, so a byte costs
-   * much less in a large one. But the requests of clients wait behind it, so a congested source sends
-   * small chunks, unless keys lack a copy. So does a slow link, on which a large one could time out.
-   */
-  #chunkScale(): number {
-    const { budget } = this.#options
-    const affordable = Math.floor((largeChunk.secondsMax * budget.bytesPerSecond) / RepairLimits.transferChunkBytesMax)
-    const { tookMs, isCongested } = this.#latest
-    const yields = isCongested && (budget.isSpent || !this.#isCopyMissing)
-    return yields || tookMs > largeChunk.afterMsMax ? 1 : Math.max(1, Math.min(largeChunk.scale, affordable))
-  }
-
-  /** Discards tokens after a chunk from a source that is busy with clients, so that the next chunk waits. */
-  #yieldToClients(chunkBytes: number): void {
-    const { budget } = this.#options
-    const factor = this.#isCopyMissing ? slowdown.factorInRebuild : slowdown.factor
-    budget.forfeit(Math.min((factor - 1) * chunkBytes, slowdown.secondsMax * budget.bytesPerSecond))
   }
 
   /**
@@ -592,11 +526,8 @@ export class Transfers {
     this.#isSaving = true
     this.#isChanged = false
     this.#nextSaveMs = nowMs + saveIntervalMs
-    const value = transfersCodec.encode([...this.#transfers.values()])
-    const edit: CatalogEdit =
-      this.#transfers.size === 0 ? { op: 'delete', key: rowKey } : { op: 'put', key: rowKey, value }
     // If this commit is lost, the next process run fetches some chunks again.
-    this.#options.catalog.commit([edit], () => {
+    this.#options.catalog.commit([transfersEdit([...this.#transfers.values()])], () => {
       this.#isSaving = false
     })
   }

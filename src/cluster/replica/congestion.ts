@@ -1,6 +1,6 @@
 /**
  * Detects that transfers slow down the requests of clients. The node then marks the chunks that it
- * sends, and the nodes that receive them slow down (repair/transfers.ts), as with ECN in TCP.
+ * sends, and the nodes that receive them slow down (repair/chunk-pacer.ts), as with ECN in TCP.
  * The pages of backups and restores count as chunks too, and their commands slow down.
  *
  * The signal is the time that clients' requests wait for other replicas. It rises whichever
