@@ -3,7 +3,8 @@
  *
  * Each chunk wakes four threads, so a byte costs much less in a large one. But the requests of
  * clients wait behind a large chunk, and on a slow link or disk it could time out. So a chunk is
- * large only if its source was quick and not congested (replica/congestion.ts).
+ * large only if its source was quick. A congested source (replica/congestion.ts) sends small
+ * chunks, unless keys lack a copy and the repair budget has room.
  *
  * Each chunk waits for the repair budget. A chunk from a congested replica costs many times its
  * size, so transfers yield to the requests of clients, but never stop. While keys lack a copy,
