@@ -1,5 +1,5 @@
 /** Which addresses are local, and the exclusive first bind. */
-import { createServer, isIPv4 } from 'node:net'
+import { type AddressInfo, connect, createServer, isIPv4 } from 'node:net'
 import { SunwiseError } from '../base/errors.ts'
 
 /** Removes brackets and zone from an address and converts it to lower case, for comparison. */
@@ -38,20 +38,33 @@ export function bindErrorOf(host: string, port: number, error: NodeJS.ErrnoExcep
 
 /**
  * Binds `host:port` exclusively, releases it and returns the port. For port 0 that is the one the
- * system chose. With `reusePort` alone, a second process could silently receive half of the first
- * one's requests. So probe first, then let the workers share the port. Rejects with an
- * error of `bindErrorOf`.
+ * system chose, and it stays reserved. With `reusePort` alone, a second process could silently
+ * receive half of the first one's requests. So probe first, then let the workers share the port.
+ * Rejects with an error of `bindErrorOf`.
  */
 export function probeBind(host: string, port: number): Promise<number> {
   return new Promise((resolve, reject) => {
-    const server = createServer()
+    const server = createServer((socket) => socket.destroy())
     server.once('error', (error) => reject(bindErrorOf(host, port, error)))
     server.listen({ host, port, exclusive: true }, () => {
-      const address = server.address()
-      const bound = typeof address === 'object' && address !== null ? address.port : port
-      server.close(() => resolve(bound))
+      const bound = server.address() as AddressInfo
+      const release = () => server.close(() => resolve(bound.port))
+      if (port === 0) reservePort(bound, release)
+      else release()
     })
   })
+}
+
+/**
+ * Connects to a server that hangs up first, which leaves its port in TIME_WAIT. For a minute, Linux
+ * then chooses the port for nobody else, but still lets a server bind it by number. If the
+ * connection fails, or a firewall drops it, the port is merely not reserved.
+ */
+function reservePort({ address, port }: AddressInfo, done: () => void): void {
+  const socket = connect({ host: address, port, timeout: 1000 })
+  socket.on('timeout', () => socket.destroy())
+  socket.on('error', () => {})
+  socket.on('close', done)
 }
 
 /** Probes several addresses like `probeBind`, and returns them with ports that differ. */
@@ -64,7 +77,7 @@ export async function probeBinds<Address extends { readonly host: string; readon
     throw new SunwiseError('BAD_CONFIG', `Port ${repeated} is given for two protocols. Give each its own port`)
   for (const [index, { host, port: wanted }] of addresses.entries()) {
     let port = await probeBind(host, wanted)
-    // A probe releases its port, so the system may choose the same one again.
+    // The system may choose a port that is given for another protocol, or that it did not reserve.
     while (wanted === 0 && ports.includes(port)) port = await probeBind(host, 0)
     ports[index] = port
   }

@@ -13,10 +13,10 @@
  */
 
 import { existsSync, readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
-import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { tryParseJson } from '../../base/json.ts'
 import type { Address } from '../../node/transport/peer-address.ts'
+import { probeBind } from '../../os/address.ts'
 import { type ResolvedSettings, redisPortDefault } from '../settings.ts'
 
 /** Maximum number of nodes. They all share the memory and processors of this machine. */
@@ -75,14 +75,7 @@ export function writePeerPorts(directory: string, ports: PeerPorts, sites?: read
 
 /** Returns a free port: `wanted`, or any if that is 0. Returns undefined if `wanted` is in use. */
 export function freePort(wanted = 0): Promise<number | undefined> {
-  return new Promise((resolve) => {
-    const server = createServer()
-    server.on('error', () => resolve(undefined))
-    server.listen(wanted, peerHost, () => {
-      const { port } = server.address() as { readonly port: number }
-      server.close(() => resolve(port))
-    })
-  })
+  return probeBind(peerHost, wanted).catch(() => undefined)
 }
 
 /** Returns the addresses of `count` nodes, with ports in a row. Port 0 stays 0. */
