@@ -6,6 +6,7 @@
  * scan has the levels and the errors of a list.
  */
 import { type ByteWriter, copyOf } from '../../base/bytes.ts'
+import { upTo } from '../../base/collections/up-to.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { forAll } from '../../base/for-all.ts'
 import type { Confirm } from '../../cluster/bulk/confirm.ts'
@@ -14,7 +15,7 @@ import { type ScanCursor, type ScanPosition, scanWindowMax } from '../../cluster
 import { positionIn } from '../../cluster/cursor.ts'
 import { ListedRecords } from '../../cluster/listed-records.ts'
 import { levelCodeOf } from '../../cluster/quorum.ts'
-import { type StoredPage, upTo } from '../../cluster/replica/local-shards.ts'
+import type { StoredPage } from '../../cluster/replica/local-lists.ts'
 import type { ScopeKind } from '../../cluster/replica/replica-map.ts'
 import { scopeOfLevelCode } from '../../cluster/replica/replica-plan.ts'
 import { Limits, RepairLimits } from '../../config.ts'

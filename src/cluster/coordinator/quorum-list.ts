@@ -59,7 +59,7 @@ import {
   quorumLevel,
   retryDelayMs,
 } from '../quorum.ts'
-import type { StoredPage } from '../replica/local-shards.ts'
+import type { StoredPage } from '../replica/local-lists.ts'
 import { healthOf, type ReplicaMap, type ScopeKind } from '../replica/replica-map.ts'
 import { type PageRange, type ReplicaPage, readPages } from '../replica/replica-pages.ts'
 import { scopeOfLevelCode } from '../replica/replica-plan.ts'

@@ -12,7 +12,7 @@
  */
 
 import { RepairLimits } from '../../config.ts'
-import type { StoredPage } from '../replica/local-shards.ts'
+import type { StoredPage } from '../replica/local-lists.ts'
 import type { RepairBudget } from './repair-budget.ts'
 
 /** The most keys and bytes that a chunk may have. */

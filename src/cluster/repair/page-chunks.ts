@@ -3,7 +3,7 @@
 import { EntryReader } from '../../engine/storage/page-entries.ts'
 import type { Crc32 } from '../../env.ts'
 import { partitionOfKey } from '../../model/slots.ts'
-import type { StoredPage } from '../replica/local-shards.ts'
+import type { StoredPage } from '../replica/local-lists.ts'
 import type { PageChunk } from '../replica/shard-ingest.ts'
 
 /**

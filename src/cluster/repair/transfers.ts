@@ -29,6 +29,7 @@
  */
 
 import { copyOf, noBytes } from '../../base/bytes.ts'
+import { upTo } from '../../base/collections/up-to.ts'
 import type { SunwiseError } from '../../base/errors.ts'
 import { isMovingIn, isRebuild, unsettledOf } from '../../cluster/topology/moves.ts'
 import type { PartitionState, Topology } from '../../cluster/topology/topology.ts'
@@ -38,7 +39,7 @@ import { IngestFlag } from '../../engine/storage/partitions/ingests.ts'
 import type { Catalog, Clock, Crc32, Done, Shards } from '../../env.ts'
 import type { ResolvedBucket } from '../../model/requests.ts'
 import { partitionOfKey, shardOfPartition } from '../../model/slots.ts'
-import { type LocalShards, upTo } from '../replica/local-shards.ts'
+import type { LocalShards } from '../replica/local-shards.ts'
 import { CallError } from '../replica/peer-calls.ts'
 import type { ReplicaCall } from '../replica/replica.ts'
 import { type ReplicaMap, speedRanks } from '../replica/replica-map.ts'

@@ -1,12 +1,13 @@
 /**
  * Gives a thread access to the shards of this node. It sends them requests and commands, and passes
- * their responses to the handlers. Reads of single keys bypass the shard (thread-reads.ts).
+ * their responses to the handlers. Reads of single keys bypass the shard (thread-reads.ts),
+ * and a list may span several shards (local-lists.ts).
  *
  * It knows nothing of other nodes, quorum levels or receipts. The class has no thread: `receive`
  * handles the frames of the shards, and `tick` checks deadlines.
  */
 
-import { ByteReader, ByteWriter, copyOf, noBytes } from '../../base/bytes.ts'
+import { ByteReader, ByteWriter, noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { type HashSeed, KeyHash } from '../../base/hashing/key-hash.ts'
 import { pooledCopyOf } from '../../base/memory/byte-pool.ts'
@@ -24,8 +25,7 @@ import {
   encodePartitionsCommand,
   partitionsCommandSize,
 } from '../../engine/shard/command-codec.ts'
-import { decodePage, encodeList, type ReplicaListRequest, type ShardPage } from '../../engine/shard/list-codec.ts'
-import { EntryReader } from '../../engine/storage/page-entries.ts'
+import type { ReplicaListRequest } from '../../engine/shard/list-codec.ts'
 import type { KeyReader } from '../../engine/storage/shard-reader.ts'
 import { noBlocks } from '../../engine/storage/tables/reads/loaded-blocks.ts'
 import type { Clock, FrameTarget, Shards } from '../../env.ts'
@@ -33,6 +33,7 @@ import type { Callback } from '../../model/requests.ts'
 import { firstPartitionOfShard, shardOfPartition } from '../../model/slots.ts'
 import type { ActorId } from '../../model/versions/version-set.ts'
 import { recovering, wrongEpoch } from '../request-errors.ts'
+import { LocalLists, type StoredPage } from './local-lists.ts'
 import { forRepair, ThreadReads, type ThreadReadsOptions } from './thread-reads.ts'
 
 export type LocalShardsOptions = ThreadReadsOptions & {
@@ -52,13 +53,6 @@ export type LocalShardsOptions = ThreadReadsOptions & {
   readonly proofOf?: (bucketId: number, partition: number) => Dots | undefined
 }
 
-/** A page of a list, with the flags that its replica adds. */
-export type StoredPage = ShardPage & {
-  readonly isDurable: boolean
-  /** Whether transfers slow down the clients of the node that sent the page (congestion.ts). */
-  readonly isCongested?: boolean
-}
-
 type Encode = (target: FrameTarget, requestId: number) => void
 type Done = (error: SunwiseError | undefined) => void
 
@@ -66,6 +60,7 @@ export class LocalShards implements Service {
   readonly reads: ThreadReads
   readonly #options: LocalShardsOptions
   readonly #hash: KeyHash
+  readonly #lists: LocalLists
   /** Their targets are shards. */
   readonly #calls = new Calls()
   readonly #sent = new RequestFrame()
@@ -82,6 +77,7 @@ export class LocalShards implements Service {
     this.#options = options
     this.#hash = new KeyHash(options.hashSeed)
     this.reads = new ThreadReads(this, this.#calls, this.#hash, options)
+    this.#lists = new LocalLists(this, options)
   }
 
   /** Number of pending requests. */
@@ -223,62 +219,9 @@ export class LocalShards implements Service {
     return !mayResync && this.isResyncing(partition) ? this.refusal(partition) : undefined
   }
 
-  /**
-   * Returns the next keys of partitions with their version sets (engine/shard/list-codec.ts).
-   * Always covers the first partition. Later ones are included as long as they fit and have lost no
-   * data. One shard continues where the previous one ended, so that another node needs only one
-   * request.
-   */
+  /** Returns the next keys of partitions. See `LocalLists.list`. */
   list(request: ReplicaListRequest, timeoutMs: number, done: Callback<StoredPage>): void {
-    const { clock } = this.#options
-    const { partitions, limit, bytesMax } = request
-    const deadlineMs = clock.monotonicMs() + timeoutMs
-    const shardAt = (index: number): number => this.shardOf(partitions[index]!)
-    const drops = this.drops
-    this.#listInShard(request, timeoutMs, (error, page) => {
-      // A list takes several iterations of the shard. If a partition lost data meanwhile, the page
-      // would silently lack keys. Partitions after the page are checked for a resync when they are
-      // listed.
-      for (let index = 0; page !== undefined && index < partitions.length; index++) {
-        const loss = this.lossOf(partitions[index]!, drops, index >= page.covered)
-        if (loss !== undefined) return done(loss, undefined)
-      }
-      // A sole replica does not continue in the next shard. Its caller is on this node, and sends
-      // each shard its own request with the full limits.
-      if (page === undefined || request.sole !== undefined) return done(error, page)
-      const { entries, covered, end } = page
-      const isShardDone = end === undefined && covered < partitions.length && shardAt(covered) !== shardAt(0)
-      const keysLeft = isShardDone ? limit - entryCountOf(entries) : 0
-      const leftMs = deadlineMs - clock.monotonicMs()
-      if (keysLeft <= 0 || entries.length >= bytesMax || leftMs <= 0) return done(undefined, page)
-      const kept = request.borrows === true ? { ...page, entries: copyOf(entries) } : page
-      const rest = { partitions: partitions.slice(covered), limit: keysLeft, bytesMax: bytesMax - entries.length }
-      // An error concerns a later partition, so return the keys so far. The caller's next request
-      // gets the error.
-      this.list({ ...request, ...rest, after: undefined }, leftMs, (_error, more) =>
-        done(undefined, more === undefined ? kept : joinPages(kept, more)),
-      )
-    })
-  }
-
-  #listInShard(request: ReplicaListRequest, timeoutMs: number, done: Callback<StoredPage>): void {
-    const first = request.partitions[0]!
-    if (this.isResyncing(first)) {
-      // Report the other resyncing partitions too, because the list needs them next. If each were
-      // repaired only after its own refusal, the list would wait for one repair after another.
-      for (const other of request.partitions.slice(1)) if (this.isResyncing(other)) this.#options.refused?.(other)
-      return done(this.refusal(first), undefined)
-    }
-    const shard = this.shardOf(first)
-    const isOther = (partition: number): boolean => this.shardOf(partition) !== shard || this.isResyncing(partition)
-    const frame = encodeList({ ...request, partitions: upTo(request.partitions, isOther) })
-    const handler = handlerOf((result) => {
-      if (!(result instanceof ResponseFrame)) return done(result, undefined)
-      done(undefined, { ...decodePage(result, request.borrows), isDurable: !this.readerOf(first).mayHoldUnsynced })
-    })
-    frame.deadline = Math.ceil(this.#options.clock.monotonicMs() + timeoutMs)
-    this.sendRequest(frame, handler, 0)
-    frame.release()
+    this.#lists.list(request, timeoutMs, done)
   }
 
   /**
@@ -422,24 +365,3 @@ export class LocalShards implements Service {
 }
 
 const overloaded = (why: string) => new SunwiseError('OVERLOADED', `Cannot accept the request: ${why}; try again`)
-
-/** Returns the items before the first for which `isEnd` is true. */
-export function upTo<Item>(items: readonly Item[], isEnd: (item: Item) => boolean): readonly Item[] {
-  const end = items.findIndex(isEnd)
-  return end < 0 ? items : items.slice(0, end)
-}
-
-function entryCountOf(entries: Uint8Array): number {
-  let count = 0
-  for (const reader = new EntryReader(entries); reader.next(); ) count++
-  return count
-}
-
-function joinPages(first: StoredPage, second: StoredPage): StoredPage {
-  const entries = new Uint8Array(first.entries.length + second.entries.length)
-  entries.set(first.entries)
-  entries.set(second.entries, first.entries.length)
-  const isDurable = first.isDurable && second.isDurable
-  const skipped = (first.skipped ?? 0) + (second.skipped ?? 0)
-  return { entries, covered: first.covered + second.covered, end: second.end, skipped, isDurable }
-}

@@ -3,6 +3,8 @@
  * leader. A request fails with WRONG_EPOCH, before anything is done, if the nodes disagree on the
  * replicas of its key.
  */
+
+import { upTo } from '../../base/collections/up-to.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { ClusterLimits } from '../../config.ts'
 import { FrameKind } from '../../engine/frames/frame.ts'
@@ -17,7 +19,6 @@ import { hasPosition } from '../masks.ts'
 import { bucketDeleted, tooLate, wrongEpoch } from '../request-errors.ts'
 import type { Acceptor } from './acceptor.ts'
 import type { Congestion } from './congestion.ts'
-import { upTo } from './local-shards.ts'
 import type { PeerPackets } from './peer-packets.ts'
 import type { ReplicaMap } from './replica-map.ts'
 import type { ReplicaPlans } from './replica-plan.ts'

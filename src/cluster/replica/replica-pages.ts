@@ -6,7 +6,7 @@ import { compareBytes, copyOf, noBytes } from '../../base/bytes.ts'
 import { compareKeys, isInRange, type KeySelection, rangeOf } from '../../engine/shard/key-range.ts'
 import { EntryReader } from '../../engine/storage/page-entries.ts'
 import { partitionOfSlot, slotOfKey } from '../../model/slots.ts'
-import type { StoredPage } from './local-shards.ts'
+import type { StoredPage } from './local-lists.ts'
 
 /** A key and its version set on one replica. */
 export type PageEntry = { readonly key: Uint8Array; readonly set: Uint8Array }

@@ -26,7 +26,7 @@ import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.
 import type { ReplicaListRequest } from '../../engine/shard/list-codec.ts'
 import type { Clock } from '../../env.ts'
 import type { Callback } from '../../model/requests.ts'
-import type { StoredPage } from './local-shards.ts'
+import type { StoredPage } from './local-lists.ts'
 import type {
   AttestResponse,
   CompareRequest,

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import type { StoredPage } from '../../../src/cluster/replica/local-shards.ts'
+import type { StoredPage } from '../../../src/cluster/replica/local-lists.ts'
 import type { ReplicaReadResponse } from '../../../src/cluster/replica/replica.ts'
 import { threadLoadBytesMax } from '../../../src/cluster/replica/thread-reads.ts'
 import { MemtableReader } from '../../../src/engine/storage/memory/memtable-reader.ts'

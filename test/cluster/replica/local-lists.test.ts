@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { LocalShards, type LocalShardsOptions, type StoredPage } from '../../../src/cluster/replica/local-shards.ts'
+import type { StoredPage } from '../../../src/cluster/replica/local-lists.ts'
+import { LocalShards, type LocalShardsOptions } from '../../../src/cluster/replica/local-shards.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { toBytes } from '../../support/bytes.ts'
 import { send } from '../../support/engine/shard-fixture.ts'

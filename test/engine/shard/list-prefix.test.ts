@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import type { StoredPage } from '../../../src/cluster/replica/local-shards.ts'
+import type { StoredPage } from '../../../src/cluster/replica/local-lists.ts'
 import { entriesOf, readPages } from '../../../src/cluster/replica/replica-pages.ts'
 import { Limits } from '../../../src/config.ts'
 import { listOrdersShare } from '../../../src/engine/shard/lists.ts'

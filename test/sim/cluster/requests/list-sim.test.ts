@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import type { ErrorCode, SunwiseError } from '../../../../src/base/errors.ts'
-import type { StoredPage } from '../../../../src/cluster/replica/local-shards.ts'
+import type { StoredPage } from '../../../../src/cluster/replica/local-lists.ts'
 import { dataMessage } from '../../../../src/cluster/replica/peer-network.ts'
 import { Limits } from '../../../../src/config.ts'
 import { FrameWriter } from '../../../../src/engine/frames/packet.ts'
