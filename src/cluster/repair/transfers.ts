@@ -42,13 +42,14 @@ import { partitionOfKey, shardOfPartition } from '../../model/slots.ts'
 import type { LocalShards } from '../replica/local-shards.ts'
 import { CallError } from '../replica/peer-calls.ts'
 import type { ReplicaCall } from '../replica/replica.ts'
-import { type ReplicaMap, speedRanks } from '../replica/replica-map.ts'
+import type { ReplicaMap } from '../replica/replica-map.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import { type PageChunk, ShardIngest, type UnmergedEntry } from '../replica/shard-ingest.ts'
 import { ChunkPacer, chunkTimeoutMs } from './chunk-pacer.ts'
 import type { MoveSpace } from './move-space.ts'
 import { chunksOf } from './page-chunks.ts'
 import type { RepairBudget } from './repair-budget.ts'
+import { bestSources, countFailure, type SourceFailures } from './transfer-sources.ts'
 import { readTransfers, type StoredTransfer, type TransferCursor, transfersEdit } from './transfers-format.ts'
 
 export type TransfersOptions = {
@@ -82,8 +83,7 @@ type Transfer = {
   failures: number
   /** The replica that was asked for the latest chunk. */
   source: string | undefined
-  /** The number of failures of each replica. See `#bestSourcesOf`. */
-  readonly sourceFailures: Map<string, number>
+  readonly sourceFailures: SourceFailures
   /** Maximum number of transfers in a stream that begins with this one. See `#split`. */
   shareMax: number
   notBeforeMs: number
@@ -413,29 +413,8 @@ export class Transfers {
     return undefined
   }
 
-  /**
-   * Returns the other live replicas that serve reads of a partition. They have all its data. Those
-   * of other sites count only if this site has none.
-   */
-  #sourcesOf(partition: number): readonly string[] {
-    const { self, replicaMap } = this.#options
-    const alive = replicaMap()
-      .readersOf(partition, 'everySite')
-      .filter((node) => node !== self && replicaMap().isAlive(node))
-    const near = alive.filter((node) => replicaMap().siteOf(node) === replicaMap().siteOf(self))
-    return near.length > 0 ? near : alive
-  }
-
-  /**
-   * Returns the fastest sources of a transfer. Each failure ranks a source one step lower. So equal
-   * sources take turns, and a healthy one that keeps failing gives way even to a stalled one.
-   */
   #bestSourcesOf({ partition, sourceFailures }: Transfer): readonly string[] {
-    const replicaMap = this.#options.replicaMap()
-    const sources = this.#sourcesOf(partition)
-    const ranks = sources.map((node) => speedRanks[replicaMap.speedOf(node)] + (sourceFailures.get(node) ?? 0))
-    const best = Math.min(...ranks)
-    return sources.filter((_node, index) => ranks[index] === best)
+    return bestSources(this.#options.replicaMap(), this.#options.self, partition, sourceFailures)
   }
 
   #store(stream: Stream): void {
@@ -514,7 +493,7 @@ export class Transfers {
       transfer.shareMax = at === 0 && reached.size === 1 && cursor?.after !== undefined ? 1 : Limits.partitions
     }
     for (const transfer of failed) {
-      if (transfer.source !== undefined) countFailure(transfer, transfer.source)
+      if (transfer.source !== undefined) countFailure(transfer.sourceFailures, transfer.source)
       transfer.notBeforeMs = nowMs + pauseMs
       transfer.failures += unavailable.has(transfer) ? unavailableWeight : 1
       if (transfer.failures >= failuresMax) transfer.cursor = undefined
@@ -543,19 +522,9 @@ function failRequest(stream: Stream, from: string, error: SunwiseError | undefin
   const isSilent = error instanceof CallError && error.reason !== 'refused'
   const isUnavailable = isSilent || ['OVERLOADED', 'RESYNCING', 'TIMEOUT'].includes(error?.code ?? '')
   // That counts for the later transfers too, or each would wait for its own timeout.
-  if (isSilent) for (const later of stream.transfers.slice(stream.at + 1)) countFailure(later, from)
+  if (isSilent) for (const later of stream.transfers.slice(stream.at + 1)) countFailure(later.sourceFailures, from)
   if (isUnavailable && transfer.isMove) stream.unavailable.add(transfer)
   stream.failed.add(transfer)
-}
-
-/**
- * Counts a failure of a source. Suppose n0 has failed 20 times as the only live source, and then n1
- * returns and keeps refusing. At its first failure, n1's count is raised to near that of n0.
- * Otherwise n1 could use up `failuresMax` before the transfer asks n0 again.
- */
-function countFailure({ sourceFailures }: Transfer, source: string): void {
-  const caughtUp = Math.max(...sourceFailures.values()) - speedRanks.stalled
-  sourceFailures.set(source, Math.max(sourceFailures.get(source) ?? 0, caughtUp) + 1)
 }
 
 /** Makes a transfer fetch its chunks of this stream again. */
