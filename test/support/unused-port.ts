@@ -1,9 +1,8 @@
 /**
  * Chooses ports for processes that must know their address before they listen.
  *
- * A port that the system chose is free again at once, and the system may give it to the next
- * program that asks, even to the same one. These ports lie below the range from which the system
- * chooses.
+ * A port that the system chose stays reserved for only a minute, and a test may keep a node down for
+ * longer. These ports lie below the range from which the system chooses.
  */
 import { randomInt } from 'node:crypto'
 import { freePort } from '../../src/cli/node/dev-ports.ts'

@@ -159,7 +159,7 @@ class PoweredCluster {
   async cutDuringJoin(name: string): Promise<void> {
     await this.#startLoad('light')
     const peer = `127.0.0.1:${await unusedPort()}`
-    const server = await this.#start(name, peer)
+    const server = this.#start(name, peer)
     assert.ok(await server.isReady(), server.stderr)
     this.#nodes.push({ name, peer, server })
     let movesMax = 0
@@ -197,11 +197,8 @@ class PoweredCluster {
     }
   }
 
-  /** With port 0, two nodes that recover at the same time may be given the same port. */
-  async #start(name: string, peer: string): Promise<ServerProcess> {
-    const http = `127.0.0.1:${await unusedPort()}`
-    const peers = this.#nodes.map((node) => node.peer).join()
-    const options = this.#optionsOf(name, '--http', http, '--peer', peer, '--join', peers)
+  #start(name: string, peer: string): ServerProcess {
+    const options = this.#optionsOf(name, '--peer', peer, '--join', this.#nodes.map((node) => node.peer).join())
     return this.#held.use(new ServerProcess(this.#dataOf(name), options))
   }
 
@@ -249,7 +246,7 @@ class PoweredCluster {
     await this.#disks.restorePower()
     this.#count(when)
 
-    for (const node of this.#nodes) node.server = await this.#start(node.name, node.peer)
+    for (const node of this.#nodes) node.server = this.#start(node.name, node.peer)
     for (const { server } of this.#nodes) {
       assert.ok(await server.isReady(), `A node does not start after a power cut ${when}: ${server.stderr}`)
       await server.untilServing()
