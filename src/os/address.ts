@@ -38,9 +38,9 @@ export function bindErrorOf(host: string, port: number, error: NodeJS.ErrnoExcep
 
 /**
  * Binds `host:port` exclusively, releases it and returns the port. For port 0 that is the one the
- * system chose, and it stays reserved. With `reusePort` alone, a second process could silently
- * receive half of the first one's requests. So probe first, then let the workers share the port.
- * Rejects with an error of `bindErrorOf`.
+ * system chose, which Linux keeps reserved for a minute. With `reusePort` alone, a second process
+ * could silently receive half of the first one's requests. So probe first, then let the workers
+ * share the port. Rejects with an error of `bindErrorOf`.
  */
 export function probeBind(host: string, port: number): Promise<number> {
   return new Promise((resolve, reject) => {
