@@ -585,7 +585,7 @@ test('Concurrent writes all apply, and the last write of a key wins (slow)', asy
 
 test('Store.batch() checks a precondition against earlier writes of the same batch', async () => {
   const create = { op: 'put', key: 'created twice', value: 'value', ifNoneMatch: '*' } as const
-  const results = await strong.batch([create, create])
+  const results = await strong.batchSettled([create, create])
   assert.deepEqual(
     results.map(({ error }) => error?.code),
     [undefined, 'PRECONDITION_FAILED'],
@@ -593,7 +593,7 @@ test('Store.batch() checks a precondition against earlier writes of the same bat
 })
 
 test('Store.batch() applies operations and returns their results in order', async () => {
-  const results = await strong.batch([
+  const results = await strong.batchSettled([
     { op: 'get', key: 'in batch' },
     { op: 'put', key: 'in batch', value: 'first' },
     { op: 'get', key: 'in batch' },
@@ -1118,7 +1118,7 @@ test('A call that follows a batch does not overtake its operations', async () =>
   const key = 'overtaken'
   const puts = ['first', 'second'].map((value): BatchOperation => ({ op: 'put', key, value }))
   const refused: BatchOperation = { op: 'put', key, value: 'refused', ttlMs: -1 }
-  const [results] = await Promise.all([store.batch([...puts, refused, { op: 'get', key }]), store.delete(key)])
+  const [results] = await Promise.all([store.batchSettled([...puts, refused, { op: 'get', key }]), store.delete(key)])
   const read = results.at(-1)!
   assert.equal('entry' in read && read.entry?.text(), 'second')
   assert.equal(await store.get(key), undefined)

@@ -162,7 +162,7 @@ class LargeStore {
         for (; batch.length < batchKeys && next < this.#phase.keys; next += stride) batch.push(operationOf(next))
         const beganMs = performance.now()
         while (batch.length > 0) {
-          const results = await this.#store.batch(batch)
+          const results = await this.#store.batchSettled(batch)
           for (const { error } of results) {
             if (error !== undefined && error.code !== 'OVERLOADED' && error.code !== 'TIMEOUT') throw error
           }

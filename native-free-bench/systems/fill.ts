@@ -89,7 +89,7 @@ export async function putAll(
 ): Promise<void> {
   let puts = indexes.map((index) => ({ op: 'put' as const, key: keyOf(index), value: data.value(index) }))
   await waitUntil('the records are written', async () => {
-    const results = await store.bucket(bucket).batch(puts)
+    const results = await store.bucket(bucket).batchSettled(puts)
     puts = puts.filter((_, index) => results[index]!.error !== undefined)
     for (const { error } of results) if (error !== undefined) throw error
     return true

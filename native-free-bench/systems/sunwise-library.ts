@@ -151,7 +151,7 @@ async function openLoaded(options: OpenOptions, keyOf: KeyOf = keyBuffer): Promi
 
 async function putAll(bucket: AvailableBucket, data: Dataset, indexes: readonly number[], keyOf: KeyOf): Promise<void> {
   const puts = indexes.map((index): BatchOperation => ({ op: 'put', key: keyOf(index), value: data.value(index) }))
-  for (const { error } of await bucket.batch(puts)) if (error !== undefined) throw error
+  await bucket.batch(puts)
 }
 
 /** Does what `db_bench fillrandom` does: N puts to random keys out of N. */

@@ -239,10 +239,7 @@ export class Cluster implements Servers {
       await using store = connect({ endpoints: this.origins, timeoutMs: 30_000 })
       await store.putBucket(name, { conflict: 'merge' })
       for (const indexes of data.batches(500)) {
-        const results = await store
-          .bucket(name)
-          .batch(indexes.map((index) => ({ op: 'increment', key: keyText(index) })))
-        for (const { error } of results) if (error !== undefined) throw error
+        await store.bucket(name).batch(indexes.map((index) => ({ op: 'increment', key: keyText(index) })))
       }
     } catch (error) {
       await this.processes.close()

@@ -362,7 +362,7 @@ test('Client sends the writes of a batch that a key cannot remember without numb
       count === 1 ? [undefined, 'TOO_MANY_WRITERS', 'NOT_FOUND'] : ['QUORUM_NOT_MET', 'NOT_FOUND'],
     )
   const put = (key: string) => ({ op: 'put', key, value: 'v' }) as const
-  const results = await pair.client.batch([put('done'), put('full'), { op: 'get', key: 'full' }])
+  const results = await pair.client.batchSettled([put('done'), put('full'), { op: 'get', key: 'full' }])
   assert.deepEqual(
     pair.seen.map((request) => rowsOf(request).map(({ key, writeId }) => `${key} ${writeId !== undefined}`)),
     [
@@ -380,7 +380,7 @@ test('Client repeats only the failed operations of a batch, and none behind a la
     count === 1 &&
     respondWithRows(response, [undefined, unknown, unknown, unknown, undefined, 'STORE_FULL', 'NOT_READY'])
   const put = (key: string) => ({ op: 'put', key, value: 'v' }) as const
-  const results = await pair.client.batch([
+  const results = await pair.client.batchSettled([
     put('done'),
     put('failed'),
     { ...put('conditional'), ifNoneMatch: '*' },
@@ -413,7 +413,7 @@ test('An operation of a batch that fails in a repeat has an unknown outcome', as
     await using pair = await Pair.start()
     pair.script = script
     assert.deepEqual(
-      (await pair.client.batch(operations)).map(({ error }) => error?.outcome),
+      (await pair.client.batchSettled(operations)).map(({ error }) => error?.outcome),
       [undefined, 'unknown'],
     )
   }

@@ -122,7 +122,7 @@ test('HttpClient.batch() returns one result per operation, in order', async () =
     response.end(JSON.stringify([{ status: 503, problem: FakeServer.problemOf('QUORUM_NOT_MET') }, { status: 507 }]))
     return true
   }
-  const failures = await client.bucket().batch([
+  const failures = await client.bucket().batchSettled([
     { op: 'put', key: 'a', value: raw, ifMatch: '*' },
     { op: 'get', key: 'b' },
   ])

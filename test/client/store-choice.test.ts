@@ -144,7 +144,7 @@ describe('With real stores (slow)', () => {
       client.listPage(),
       client.watch().next(),
       client.putBucket('new'),
-      client.batch([{ op: 'put', key: 'j', value: 'v' }]).then(([result]) => Promise.reject(result!.error)),
+      client.batch([{ op: 'put', key: 'j', value: 'v' }]),
       tryLock(clientOf(t, [a, b]), 'job'),
       tryLock(clientOf(t, [b, a]), 'job'),
     ]

@@ -18,7 +18,7 @@ export function conditionsSuite(name: string, storeOf: () => Store): void {
       (condition) => strong.delete(key, condition),
       (condition) => strong.touch(key, 600_000, condition),
       (condition) => strong.increment(key, 1, condition),
-      (condition) => strong.batch([{ ...put, ...condition }]).then(([{ error }]) => error && Promise.reject(error)),
+      (condition) => strong.batch([{ ...put, ...condition }]),
       (condition) => strong.transaction([], [{ op: 'delete', key, ...condition }]),
       (condition) => strong.transaction([{ key, ...condition }], [put]),
     ]

@@ -1,7 +1,8 @@
 /** Tests of the calls for many keys, and of the facts about a key, in both kinds of buckets. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { BatchOperation, Bucket, Entry, ListOptions, Store } from '../../src/client/api/store.ts'
+import type { SunwiseError } from '../../src/base/errors.ts'
+import type { BatchOperation, BatchResult, Bucket, Entry, ListOptions, Store } from '../../src/client/api/store.ts'
 import { Limits } from '../../src/config.ts'
 import { rejectsWith } from '../support/errors.ts'
 
@@ -13,8 +14,16 @@ async function keysOf(bucket: Bucket, options: ListOptions): Promise<string[]> {
 }
 
 async function putAll(bucket: Bucket, keys: readonly string[]): Promise<void> {
-  const results = await bucket.batch(keys.map((key) => ({ op: 'put', key, value: key })))
-  assert.equal(results.find(({ error }) => error !== undefined)?.error, undefined)
+  await bucket.batch(keys.map((key) => ({ op: 'put', key, value: key })))
+}
+
+/** Returns the code and the outcome of a batch that must reject, and the code of each of its operations. */
+async function failureOf(batch: Promise<unknown>): Promise<unknown[]> {
+  const { code, outcome, extra } = await batch.then(
+    () => assert.fail('The batch has resolved'),
+    (error: SunwiseError) => error,
+  )
+  return [code, outcome, (extra!['results'] as BatchResult[]).map(({ error }) => error?.code)]
 }
 
 export function manyKeysSuite(name: string, storeOf: () => Store): void {
@@ -44,6 +53,36 @@ export function manyKeysSuite(name: string, storeOf: () => Store): void {
     assert.deepEqual(await bucket.getMany([]), [])
     await rejectsWith(bucket.getMany(['many/a', '']), 'BAD_KEY', 'none')
     await rejectsWith(bucket.getMany(untyped('many/a')), 'BAD_REQUEST', 'none')
+  })
+
+  bucketTest('batch() rejects if an operation fails, and batchSettled() resolves', async (bucket, store) => {
+    const code = 'VALUE_TOO_LARGE'
+    const large = { op: 'put', key: 'failing/large', value: new Uint8Array(MiB + 1) } as const
+    const small = { op: 'put', key: 'failing/small', value: 'v' } as const
+    const get = { op: 'get', key: small.key } as const
+    assert.deepEqual(await failureOf(bucket.batch([get, large])), [code, 'none', [undefined, code]])
+    assert.deepEqual(await failureOf(bucket.batch([large, small])), [code, 'partial', [code, undefined]])
+    const [refused, read] = await bucket.batchSettled([large, get])
+    assert.deepEqual([refused.error?.code, read.entry?.text()], [code, 'v'])
+    const missing = 'BUCKET_NOT_FOUND'
+    assert.deepEqual(await failureOf(store.bucket('nowhere').batch([small])), [missing, 'none', [missing]])
+    await rejectsWith(store.bucket('nowhere').batch([]), missing, 'none')
+    await rejectsWith(store.bucket('nowhere').batchSettled([small]), missing, 'none')
+    for (const operations of [small, new Set([small]), [small].values()])
+      await rejectsWith(bucket.batch(untyped(operations)), 'BAD_REQUEST', 'none')
+  })
+
+  bucketTest('a batch that is aborted halfway has the results of its earlier requests', async (bucket) => {
+    const controller = new AbortController()
+    const operations = Array.from({ length: Limits.batchOperationsMax + 1 }, (_, index) => ({
+      op: 'delete' as const,
+      key: `halfway/${index}`,
+    }))
+    const batch = bucket.batch(operations, { signal: controller.signal })
+    // The batch reads its last operation again when its first request has ended.
+    Object.defineProperty(operations.at(-1), 'key', { get: () => controller.abort() ?? 'halfway/last' })
+    const codes = [...Array.from({ length: Limits.batchOperationsMax }), 'ABORTED']
+    assert.deepEqual(await failureOf(batch), ['ABORTED', 'partial', codes])
   })
 
   bucketTest('a delete says whether the key existed', async (bucket) => {

@@ -90,7 +90,7 @@ export function mergingSuite(name: string, open: () => Promise<Store>): void {
   mergingTest('more increments at once than a key remembers count once each', async (shop) => {
     const options = { timeoutMs: 60_000 }
     const singles = Array.from({ length: 1100 }, () => shop.increment('burst', 1, options))
-    const batch = shop.batch(
+    const batch = shop.batchSettled(
       Array.from({ length: 20 }, () => ({ op: 'increment', key: 'burst' }) as const),
       options,
     )
@@ -149,7 +149,7 @@ export function mergingSuite(name: string, open: () => Promise<Store>): void {
   })
 
   mergingTest('a batch applies its edits in order, and each fails by itself', async (shop) => {
-    const [first, refused, second, counted, touched, read] = await shop.batch([
+    const [first, refused, second, counted, touched, read] = await shop.batchSettled([
       { op: 'edit', key: 'batch', increment: { pear: 2 }, set: { note: 'gift' } },
       { op: 'edit', key: 'batch', add: ['red'] },
       { op: 'edit', key: 'batch', increment: { pear: 3 }, remove: ['note'], ttlMs: hourMs },

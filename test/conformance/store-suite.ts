@@ -131,7 +131,7 @@ export function storeSuite(name: string, open: () => Promise<Store>): void {
   storeTest('batch() gives one result for each operation, in order', async (store) => {
     const strong = store.bucket('strong')
     const { etag } = await strong.put('batch/old', 'old')
-    const results = await strong.batch([
+    const results = await strong.batchSettled([
       { op: 'put', key: 'batch/new', value: { a: 1 }, ttlMs: 3_600_000 },
       { op: 'get', key: 'batch/new' },
       { op: 'get', key: 'batch/absent' },

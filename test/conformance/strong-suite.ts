@@ -36,7 +36,7 @@ export function strongSuite(name: string, open: () => Promise<Store>): void {
         { key, ...condition },
       ] as const
       await rejectsWith(strong.transaction(checks, []), 'PRECONDITION_FAILED', 'none', message)
-      const [{ error }] = await strong.batch([{ op: 'put', key, value: 3, ...condition }])
+      const [{ error }] = await strong.batchSettled([{ op: 'put', key, value: 3, ...condition }])
       assert.match(error!.message, message)
     }
   })
@@ -56,7 +56,7 @@ export function strongSuite(name: string, open: () => Promise<Store>): void {
         ofAnyKind(store).transaction([], [{ op: 'get', key: 'available' }]),
       ]
       await Promise.all(calls.map((call) => rejectsWith(call, 'NEEDS_STRONG_BUCKET', 'none', /bucket "strong"/)))
-      const results = await store.batch([
+      const results = await store.batchSettled([
         { op: 'delete', key: 'available', ifMatch: '*' },
         { op: 'touch', key: 'available', ttlMs: hourMs },
         { op: 'increment', key: 'available' },
@@ -199,7 +199,7 @@ export function strongSuite(name: string, open: () => Promise<Store>): void {
 
   strongTest('the bounds of an increment hold in batches and transactions', async (strong) => {
     const take = { op: 'increment', key: '{b}stock', by: -2, min: 0 } as const
-    const results = await strong.batch([{ ...take, by: 5, max: 5 }, { ...take, by: 1, max: 5 }, take])
+    const results = await strong.batchSettled([{ ...take, by: 5, max: 5 }, { ...take, by: 1, max: 5 }, take])
     assert.deepEqual(
       results.map(({ total, error }) => total ?? error!.code),
       [5, 'OUT_OF_BOUNDS', 3],

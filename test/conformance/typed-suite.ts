@@ -120,7 +120,7 @@ export function typedSuite(name: string, open: () => Store): void {
       ] as const
       await rejectsWith(users.transaction([], operations), 'INVALID_STORED_VALUE', 'unknown', /was applied/)
       assert.equal((await users.delete(other)).existed, true)
-      const [failed, written] = await users.batch(operations)
+      const [failed, written] = await users.batchSettled(operations)
       assert.deepEqual([failed.error?.code, written.error], ['INVALID_STORED_VALUE', undefined])
       assert.equal(await users.clear({ prefix: key }), 1)
     })

@@ -30,6 +30,8 @@ type BatchLimits = {
   readonly timeoutMs: number | undefined
   /** Otherwise the batch ends when no operation has succeeded for this long, or for the default limit. */
   readonly idleMsMax: number | undefined
+  /** Whether a failed first request, an abort and a close become the results of operations too. */
+  readonly needsAllResults?: boolean
 }
 
 /** Upper bound for the JSON of an operation's field names, numbers, content type and idempotency key. */
@@ -70,7 +72,10 @@ export class LongBatch<Result> {
     this.#results = new Array(source.length)
   }
 
-  /** @throws SunwiseError if an operation is malformed, the first request fails, or the caller aborts */
+  /**
+   * @throws SunwiseError if an operation is malformed. Without `needsAllResults`, also if the first
+   *   request fails or the caller aborts
+   */
   async run(): Promise<Result[]> {
     const source = this.#source
     let start = 0
@@ -143,8 +148,9 @@ export class LongBatch<Result> {
       this.#mayHaveWritten ||= operations.some(({ op }) => op !== 'get')
       return results
     } catch (error) {
-      if (isFirst || !(error instanceof SunwiseError)) throw error
-      if (isCancelled(error)) throw this.#mayHaveWritten ? withOutcome(error, 'unknown') : error
+      if (!(error instanceof SunwiseError) || operations.length === 0) throw error
+      if (!this.#limits.needsAllResults && (isFirst || isCancelled(error)))
+        throw this.#mayHaveWritten ? withOutcome(error, 'unknown') : error
       // Do not throw, because the caller needs the results of the earlier requests.
       this.#stop(error.code, error.message)
       return operations.map(() => ({ error }))
@@ -165,7 +171,7 @@ export class LongBatch<Result> {
   }
 }
 
-const isCancelled = ({ code }: SunwiseError): boolean => code === 'ABORTED' || code === 'CLOSED'
+export const isCancelled = ({ code }: SunwiseError): boolean => code === 'ABORTED' || code === 'CLOSED'
 
 function failedAlone(error: unknown): OperationResult {
   if (!(error instanceof SunwiseError) || isCancelled(error)) throw error

@@ -16,6 +16,7 @@ import { type InternalBucketOptions, ownQueues } from './back-pressure/own-queue
 import { QueuedTransport } from './back-pressure/queued-transport.ts'
 import type { StoreQueues } from './back-pressure/store-queues.ts'
 import { nowFor } from './back-pressure/time-limit.ts'
+import { errorOfBatch } from './batch-failure.ts'
 import { type BatchSource, LongBatch } from './batches.ts'
 import { requireSelection } from './conditions.ts'
 import { quotedKey, textOfBytes } from './key-bytes.ts'
@@ -97,7 +98,7 @@ import type {
   Written,
 } from './store.ts'
 import { ownKeyOf } from './to-bytes.ts'
-import { type CallTrace, isTracing, newTrace, recordBatch, traceLoop, tracePromise } from './tracing.ts'
+import { type CallTrace, isTracing, newTrace, recordFailure, traceLoop, tracePromise } from './tracing.ts'
 import {
   noOptions,
   type OperationOrCheck,
@@ -288,24 +289,45 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
   async batch<const Kinds extends OperationKinds>(
     operations: OperationsOf<Kinds, BatchOperation<Input>>,
     options: BatchOptions = {},
-  ): Promise<BatchResults<Content, Kinds>> {
+  ): Promise<TransactionResults<Content, Kinds>> {
     if (this.#needsTrace()) return this.#traced('batch', [operations, options], operations)
+    const results = await this.#batch(operations, options, { needsAllResults: true })
+    const error = errorOfBatch(operations, results)
+    if (error !== undefined) throw error
+    return results as TransactionResults<Content, Kinds>
+  }
+
+  async batchSettled<const Kinds extends OperationKinds>(
+    operations: OperationsOf<Kinds, BatchOperation<Input>>,
+    options: BatchOptions = {},
+  ): Promise<BatchResults<Content, Kinds>> {
+    if (this.#needsTrace()) return this.#traced('batchSettled', [operations, options], operations)
+    const results = await this.#batch(operations, options)
+    const error = this.#trace && errorOfBatch(operations, results)
+    if (error !== undefined) recordFailure(this.#trace!, error)
+    return results as BatchResults<Content, Kinds>
+  }
+
+  async #batch(
+    operations: readonly BatchOperation<Input>[],
+    options: BatchOptions,
+    { needsAllResults = false } = {},
+  ): Promise<BatchResult[]> {
     optionsOf.batch.check(options)
+    if (!Array.isArray(operations)) throw new SunwiseError('BAD_REQUEST', 'The operations of a batch are not an array')
     const results = await andThen(this.#checkedOperations(operations, options), (checked) => {
       const operationAt = (index: number, isDelayed?: boolean) => operationOf(checked[index]!, isDelayed)
-      return this.#runBatch(checked.length, operationAt, options, resultOfOperation)
+      return this.#runBatch(checked.length, operationAt, { ...options, needsAllResults }, resultOfOperation)
     })
-    if (this.#schema !== undefined) {
-      for (const [index, { entry }] of results.entries()) {
-        try {
-          await this.#checked(entry, options)
-        } catch (error) {
-          results[index] = { error: error as SunwiseError }
-        }
+    if (this.#schema === undefined) return results
+    for (const [index, { entry }] of results.entries()) {
+      try {
+        await this.#checked(entry, options)
+      } catch (error) {
+        results[index] = { error: error as SunwiseError }
       }
     }
-    if (this.#trace !== undefined) recordBatch(this.#trace, results)
-    return results as BatchResults<Content, Kinds>
+    return results
   }
 
   transaction<Result>(
@@ -582,10 +604,10 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
   #runBatch<Result>(
     length: number,
     operationAt: BatchSource['operationAt'],
-    options: BatchOptions,
+    options: BatchOptions & { readonly needsAllResults?: boolean },
     resultOf: (result: OperationResult, key: Key) => Result,
   ): Promise<Result[]> {
-    const { r, w, durability, timeoutMs, signal } = options
+    const { r, w, durability, timeoutMs, signal, needsAllResults = false } = options
     if (timeoutMs !== undefined) checkTimeout(timeoutMs)
     const report = degradedReporterOf(options)
     const transport = this.#transport
@@ -602,7 +624,7 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
       if ('response' in result) report(result.response)
       return resultOf(result, key)
     }
-    return new LongBatch(source, { timeoutMs, idleMsMax: transport.timeoutMs }, reported).run()
+    return new LongBatch(source, { timeoutMs, idleMsMax: transport.timeoutMs, needsAllResults }, reported).run()
   }
 }
 

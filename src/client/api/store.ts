@@ -285,9 +285,21 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
    * succeeds for the store's time limit. The operations that were not sent then have an error with
    * the outcome `none`.
    *
-   * An operation that fails does not reject the promise, so check the `error` of each result.
+   * If an operation fails, the others still run, and the call then rejects with the code of a failed
+   * one. The `outcome` is that of the whole batch: `unknown` if a failed write may have applied,
+   * else `partial` if another write has applied, else `none`. `extra.results` has a `BatchResult`
+   * for each operation, unless an invalid argument has kept the batch from starting.
    */
   batch<const Kinds extends OperationKinds>(
+    operations: OperationsOf<Kinds, BatchOperation<Input>>,
+    options?: BatchOptions,
+  ): Promise<TransactionResults<Content, Kinds>>
+
+  /**
+   * Like `batch`, but an operation that fails does not reject the promise, so check the `error` of
+   * each result. It rejects if an argument is invalid, its first request fails, or it is aborted.
+   */
+  batchSettled<const Kinds extends OperationKinds>(
     operations: OperationsOf<Kinds, BatchOperation<Input>>,
     options?: BatchOptions,
   ): Promise<BatchResults<Content, Kinds>>
@@ -968,12 +980,12 @@ export type OperationsOf<Kinds extends OperationKinds, Operation> = {
 /** The `op` of each operation of a batch or a transaction, such as `['get', 'put']`. */
 export type OperationKinds = readonly BatchOperation['op'][]
 
-/** The results of `batch`, one for each operation, in their order. */
+/** The results of `batchSettled`, one for each operation, in their order. */
 export type BatchResults<Content, Kinds extends OperationKinds> = {
   readonly [Index in keyof Kinds]: BatchResult<Content, Kinds[Index]>
 }
 
-/** The results of `transaction`, one for each operation, in their order. Checks have none. */
+/** The results of `batch` or `transaction`, one for each operation, in their order. Checks have none. */
 export type TransactionResults<Content, Kinds extends OperationKinds> = {
   readonly [Index in keyof Kinds]: TransactionResult<Content, Kinds[Index]>
 }

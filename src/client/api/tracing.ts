@@ -53,18 +53,6 @@ export function recordAttempts(trace: CallTrace | undefined, node: string | unde
   trace.attempts += count
 }
 
-/** Marks the trace of a batch as failed if an operation has failed, although the batch resolves. */
-export function recordBatch(trace: CallTrace, results: readonly { readonly error?: SunwiseError | undefined }[]): void {
-  const errors = results.flatMap(({ error }) => error ?? [])
-  const worst = errors.find(({ outcome }) => outcome !== 'none') ?? errors[0]
-  if (worst !== undefined)
-    fail(
-      trace,
-      worst,
-      results.some((result) => 'written' in result),
-    )
-}
-
 /** Runs a call that ends when `run` returns. */
 export function traceSync<Result>(trace: CallTrace, run: () => Result): Result {
   return start(trace, () => {
@@ -83,7 +71,7 @@ export function tracePromise<Result>(trace: CallTrace, run: (trace: CallTrace) =
     try {
       return await result
     } catch (error) {
-      fail(trace, error)
+      recordFailure(trace, error)
       throw error
     } finally {
       finish(trace)
@@ -97,7 +85,7 @@ export async function* traceLoop<Item>(trace: CallTrace, items: AsyncIterable<It
   try {
     yield* items
   } catch (error) {
-    fail(trace, error)
+    recordFailure(trace, error)
     throw error
   } finally {
     finish(trace)
@@ -109,7 +97,7 @@ function start<Result>(trace: CallTrace, run: () => Result): Result {
     try {
       return run()
     } catch (error) {
-      fail(trace, error)
+      recordFailure(trace, error)
       throw error
     } finally {
       channel.end.publish(trace)
@@ -117,10 +105,10 @@ function start<Result>(trace: CallTrace, run: () => Result): Result {
   })
 }
 
-function fail(trace: CallTrace, error: unknown, hasWritten = false): void {
+export function recordFailure(trace: CallTrace, error: unknown): void {
   const { code, outcome } = error instanceof SunwiseError ? error : ({ code: 'OTHER', outcome: 'unknown' } as const)
   trace.error = { code }
-  trace.outcome = hasWritten && outcome === 'none' ? 'partial' : outcome
+  trace.outcome = outcome
   channel.error.publish(trace)
 }
 

@@ -175,7 +175,7 @@ export async function presentResults(): Promise<void> {
   typeOf(counted.total).is<number>()
   typeOf(deleted.written).is<DeleteResult>()
 
-  const [result] = await users.batch([{ op: 'put', key: 'a', value: ada }])
+  const [result] = await users.batchSettled([{ op: 'put', key: 'a', value: ada }])
   typeOf(result.written).is<PutResult | undefined>()
   if (result.error === undefined) typeOf(result.written).is<PutResult>()
   const puts = ['a'].map((key) => ({ op: 'put' as const, key, value: ada }))

@@ -98,7 +98,7 @@ describe('Tracing (slow)', () => {
         bucket.update(key, () => Promise.reject(new Error('secret'))),
         /secret/,
       )
-      await bucket.batch([
+      await bucket.batchSettled([
         { op: 'put', key, value: 'secret' },
         { op: 'increment', key },
       ])
@@ -106,7 +106,7 @@ describe('Tracing (slow)', () => {
       await store().deleteBucket(kind)
       assert.deepEqual(linesOf(calls), [
         ...['putBucket 1 ok', 'put 1 ok', 'get 1 ok', 'transaction 1 ok', 'list 1 ok', 'watch 1 ok'],
-        ...['update 1 unknown OTHER', 'batch 1 partial NOT_AN_INTEGER', 'clear 2 ok', 'deleteBucket 1 ok'],
+        ...['update 1 unknown OTHER', 'batchSettled 1 partial NOT_AN_INTEGER', 'clear 2 ok', 'deleteBucket 1 ok'],
       ])
       const node = kind === 'client' ? stores.library.url : stores.library.nodeId
       for (const [call, events] of calls)

@@ -122,15 +122,13 @@ async function failuresOfBursts(store: Store, name: string, counts: typeof heavy
     key: `b${index}`,
     value: 'v',
   }))
-  const checked = (results: readonly { error?: unknown }[]): void =>
-    assert.equal(results.find(({ error }) => error)?.error, undefined)
   const calls = Object.entries({
     puts: burst(counts.puts, (index) => store.put(`${name}${index}`, 'v')),
     gets: burst(counts.gets, (index) => strong.get(`${index}`)),
     large: burst(counts.large, (index) => strong.put(`${name} large ${index}`, large)),
     increments: burst(50, () => strong.increment(name)),
     updates: burst(10, () => strong.update<number>(`${name} updated`, (old = 0) => old + 1)),
-    batch: burst(1, () => store.batch(puts).then(checked)),
+    batch: burst(1, () => store.batch(puts)),
     list: burst(1, () => store.listPage({ values: false })),
     session: burst(1, () => bucketOf(store, 'default', 'sessions').put(name, 'v')),
   }).map(async ([call, ends]) => [call, Object.keys(await ends).join()])

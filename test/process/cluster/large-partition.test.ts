@@ -136,10 +136,10 @@ class Trial implements AsyncDisposable {
   }
 
   /** Repeats the puts that fail, because a busy node may refuse some. */
-  async put(bucket: Pick<Bucket, 'batch'>, numbers: readonly number[], ttlMs?: number): Promise<void> {
+  async put(bucket: Pick<Bucket, 'batchSettled'>, numbers: readonly number[], ttlMs?: number): Promise<void> {
     let left = numbers.map((number) => ({ op: 'put', key: keyOf(number), value, ttlMs }) as const)
     await this.nodes.until('the keys are written', async () => {
-      const results = await bucket.batch(left)
+      const results = await bucket.batchSettled(left)
       left = left.filter((_, index) => 'error' in results[index]!)
       return left.length === 0
     })

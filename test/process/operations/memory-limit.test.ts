@@ -44,7 +44,7 @@ async function fill(store: Pick<Store, 'batch' | 'getMany'>, bytes: number): Pro
   const write = async (): Promise<void> => {
     for (const batch of unwritten) {
       const puts = keysOf(batch).map((key) => ({ op: 'put', key, value }) as const)
-      for (const result of await store.batch(puts, patient)) if ('error' in result) throw result.error
+      await store.batch(puts, patient)
     }
   }
   await Promise.all(Array.from({ length: 8 }, write))
