@@ -18,19 +18,18 @@ export type Evaluation = {
   readonly args: Args
   /** The version of the reply. `compile` only checks the script, and replies with OK. */
   readonly mode: RespVersion | 'compile'
-  /** For `math.random`. */
+  /** For `math.random`. It has 48 bits. */
   readonly seed: number
   /** Serves `redis.call` and `redis.pcall`. */
   readonly call: (args: Args) => Reply
 }
 
 const bufferOf = (text: string): Buffer => Buffer.from(text, 'latin1')
-const wrapperBytes = bufferOf(wrapper)
 const malformed = new Refusal('ERR The script has run, but its reply is malformed')
 
 /** An engine must serve only one user in one bucket, because its memory may keep data of earlier scripts. */
 export class Engine {
-  readonly #sandbox = new Sandbox()
+  readonly #sandbox = new Sandbox(wrapper)
 
   /** The largest heap that any script has used. That memory stays resident. */
   get heapBytes(): number {
@@ -41,9 +40,9 @@ export class Engine {
   evaluate({ script, keys, args, mode, seed, call }: Evaluation): Reply {
     let version: RespVersion = 2
     let failed: { readonly args: Args; readonly text: string } | undefined
-    // wrapper.ts takes the last four arguments off again, before the script sees ARGV.
-    const argv = [...[...args, script.body, String(seed), String(mode)].map(bufferOf), wrapperBytes]
-    const bytes = this.#sandbox.run(bootstrap, keys.map(bufferOf), argv, {
+    // wrapper.ts takes the last two arguments off again, before the script sees ARGV.
+    const argv = [...args, script.body, String(mode)].map(bufferOf)
+    const bytes = this.#sandbox.run(bootstrap, keys.map(bufferOf), argv, seed, {
       call(args) {
         const reply = call(args)
         if (isError(reply)) failed = { args, text: reply.text }

@@ -10,18 +10,25 @@
  *   argument  u32 count, count x { u32 length, bytes }, little-endian
  *   result    u32 address, u32 length of { u8 type, u32 length, bytes }
  *
- * The functions and these layouts are not public, so package.json names the package's exact
- * version.
+ * The functions, these layouts and those of heap-format.ts are not public, so package.json names the
+ * package's exact version.
  */
 import { hash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { encodeArgs, encodeReply, LuaWasmModule, type ReplyValue } from 'lua-redis-wasm'
 import { ByteReader } from '../../../base/bytes.ts'
 import type { Args } from '../../../model/redis/command.ts'
+import { Heap, LuaType, type LuaValue, unexpectedLayout } from './heap-format.ts'
+import { Call, type CFunction, type Runtime } from './library/call.ts'
+import { Rand48 } from './library/random.ts'
+import { replacementsOf } from './library/replacements.ts'
 
 type Exports = {
   readonly memory: { readonly buffer: ArrayBuffer }
-  readonly __indirect_function_table: { get(index: number): (first: number, second: number) => void }
+  readonly __indirect_function_table: {
+    get(index: number): (first: number, second?: number) => number
+    set(index: number, cFunction: CFunction): void
+  }
   __wasm_call_ctors(): void
   emscripten_stack_get_current(): number
   _emscripten_stack_restore(address: number): void
@@ -30,13 +37,14 @@ type Exports = {
   set_compat(flags: number): void
   init(): number
   alloc(bytes: number): number
+  eval(result: number, code: number, codeBytes: number): void
   eval_with_args(result: number, code: number, codeBytes: number, args: number, argsBytes: number, keys: number): void
 }
 
 /** TypeScript declares `WebAssembly` only in its library for browsers. */
 declare const WebAssembly: {
   Module: { new (bytes: Uint8Array): object; imports(module: object): { readonly name: string }[] }
-  Instance: new (module: object, imports: object) => { readonly exports: Exports }
+  Instance: new <Exported>(module: object, imports: object) => { readonly exports: Exported }
 }
 
 /**
@@ -62,6 +70,13 @@ const compiled = new WebAssembly.Module(readFileSync(new URL(LuaWasmModule.defau
 const forbiddenImports = Object.fromEntries(
   WebAssembly.Module.imports(compiled).map(({ name }) => [name, () => fail(`has called ${name}`)]),
 )
+/**
+ * `(module (func (export "f") (import "m" "f") (param i32) (result i32)))`. The table of C functions
+ * takes only what a module exports, so this one exports the function that it imports.
+ */
+const exporter = new WebAssembly.Module(
+  Buffer.from('0061736d01000000 010601 60017f017f 020701 016d01660000 070501 01660000'.replaceAll(' ', ''), 'hex'),
+)
 
 export class Sandbox {
   /**
@@ -76,12 +91,21 @@ export class Sandbox {
   readonly #heapEndAt: number
   /** The memory below and above the stack, as it was before the first script. */
   readonly #initial: readonly [Uint8Array, Uint8Array]
+  readonly #random = new Rand48()
+  /** The text that `newString` is passing to Lua. */
+  #newText: string | undefined
   #call: ((args: Args) => ReplyValue) | undefined
   #onSetResp: ((version: number) => void) | undefined
 
-  constructor() {
+  /**
+   * `setup` is Lua code that runs once, and may change the globals. Each run starts from the state
+   * that it leaves, in which the globals and the table `redis` are locked.
+   *
+   * @throws if the engine is not the expected one
+   */
+  constructor(setup: string) {
     const env = { ...forbiddenImports, ...this.#allowedImports() }
-    const lua = new WebAssembly.Instance(compiled, { env, wasi_snapshot_preview1: env }).exports
+    const lua = new WebAssembly.Instance<Exports>(compiled, { env, wasi_snapshot_preview1: env }).exports
     this.#lua = lua
     this.#memory = Buffer.from(lua.memory.buffer)
     lua.__wasm_call_ctors()
@@ -90,6 +114,14 @@ export class Sandbox {
     // Like Redis 7.2: no `print` or `os`. The wrapper adds `server`.
     lua.set_compat(0)
     if (lua.init() !== 0) fail('could not start')
+    const heap = new Heap(lua.memory.buffer)
+    const globals = { type: LuaType.table, address: Number(this.#evaluate('return tostring(_G):sub(8)')) }
+    this.#replaceFunctions(heap, globals)
+    heap.setReadOnly(globals, false)
+    this.#evaluate(`assert(loadstring([==[${setup}]==], '=wrapper'))() collectgarbage() return ''`)
+    for (const table of [globals, heap.find(globals, 'redis')]) heap.setReadOnly(table, true)
+    const probe = "return ('%x'):format(2^40) .. tostring(pcall(rawset, _G, 1, 1) or pcall(rawset, redis, 1, 1))"
+    if (this.#evaluate(probe) !== '10000000000false') unexpectedLayout()
     // The package does not export the allocator's variable for the end of the heap. To find it,
     // allocate the stack, and see which word of the static data has changed to the highest
     // plausible address.
@@ -105,7 +137,8 @@ export class Sandbox {
 
   /**
    * Runs Lua code that returns a string, and then resets Lua to its initial state. What the code
-   * saw may remain in free memory, so a sandbox must serve only one user in one bucket.
+   * saw may remain in free memory, so a sandbox must serve only one user in one bucket. `seed` has
+   * 48 bits, and is for `math.random`.
    *
    * @throws what `call` throws, or an error if Lua has run out of memory or has misbehaved
    */
@@ -113,22 +146,61 @@ export class Sandbox {
     code: string,
     keys: readonly Buffer[],
     args: readonly Buffer[],
+    seed: number,
     host: { call(args: Args): ReplyValue; onSetResp(version: number): void },
   ): Uint8Array {
     const lua = this.#lua
     this.#call = host.call
     this.#onSetResp = host.onSetResp
+    this.#random.reset(seed)
     try {
       lua._emscripten_stack_restore(this.#stackTop)
       const [text, input, result] = [Buffer.from(code), encodeArgs([...keys, ...args]), this.#put(new Uint8Array(8))]
       lua.eval_with_args(result, this.#put(text), text.length, this.#put(input), input.length, keys.length)
-      const reply = this.#view(this.#memory.readUInt32LE(result), this.#memory.readUInt32LE(result + 4))
-      return reply[0] === bulkType ? new Uint8Array(reply.subarray(5)) : fail('has returned no string')
+      return this.#stringIn(result)
     } finally {
-      this.#call = this.#onSetResp = undefined
+      this.#call = this.#onSetResp = this.#newText = undefined
       this.heapBytes = Math.max(this.heapBytes, this.#memory.readUInt32LE(this.#heapEndAt) - this.#stackTop)
       this.#memory.set(this.#initial[0])
       this.#memory.set(this.#initial[1], this.#stackTop)
+    }
+  }
+
+  /** Runs Lua code that returns a string, and keeps what it changes. */
+  #evaluate(code: string): string {
+    const [text, result] = [Buffer.from(code), this.#put(new Uint8Array(8))]
+    this.#lua.eval(result, this.#put(text), text.length)
+    return latin1Of(this.#stringIn(result))
+  }
+
+  #stringIn(result: number): Uint8Array {
+    const reply = this.#view(this.#memory.readUInt32LE(result), this.#memory.readUInt32LE(result + 4))
+    return reply[0] === bulkType ? new Uint8Array(reply.subarray(5)) : fail('has returned no string')
+  }
+
+  #replaceFunctions(heap: Heap, globals: LuaValue): void {
+    const table = this.#lua.__indirect_function_table
+    const indexOf = (path: string): number => heap.indexOf(heap.find(globals, path))
+    const originals = new Map<string, CFunction>()
+    const sha1hex = table.get(indexOf('redis.sha1hex'))
+    const anyString = heap.find(globals, '_VERSION')
+    const runtime: Runtime = {
+      heap,
+      original: (path) => originals.get(path)!,
+      // The package exports no function that creates a string, but `redis.sha1hex` creates one
+      // from whatever its host returns, unless that is empty.
+      newString: (call, text) => {
+        if (text === '') return call.invoke('string.rep', anyString, 0)
+        this.#newText = text
+        return call.invoke(sha1hex, anyString)
+      },
+    }
+    for (const [path, replacement] of Object.entries(replacementsOf(this.#random))) {
+      const index = indexOf(path)
+      const original = table.get(index)
+      originals.set(path, original)
+      const f: CFunction = (thread) => replacement(new Call(runtime, thread), original)
+      table.set(index, new WebAssembly.Instance<{ f: CFunction }>(exporter, { m: { f } }).exports.f)
     }
   }
 
@@ -140,8 +212,11 @@ export class Sandbox {
       host_redis_call: call,
       host_redis_pcall: call,
       host_redis_setresp: (version: number) => this.#onSetResp!(version),
-      host_sha1hex: (result: number, address: number, length: number) =>
-        this.#respond(result, Buffer.from(hash('sha1', this.#view(address, length)))),
+      host_sha1hex: (result: number, address: number, length: number) => {
+        const text = this.#newText ?? hash('sha1', this.#view(address, length))
+        this.#newText = undefined
+        this.#respond(result, Buffer.from(text, 'latin1'))
+      },
       host_redis_props: (result: number) => this.#view(result, 8).fill(0),
       // Discard `redis.log`, because the log of a node must never contain keys or values.
       host_redis_log: () => {},

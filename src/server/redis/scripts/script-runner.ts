@@ -163,7 +163,7 @@ export class ScriptRunner {
       // Load Lua before the slot is locked, because other requests would wait for that too.
       await this.#pool.start()
       group = groupOf(this.#stillWanted(queue), [])
-      const fixed = { seed: Math.floor(Math.random() * 0x4000_0000), originMs: this.#originMs() }
+      const fixed = { seed: Math.floor(Math.random() * 2 ** 48), originMs: this.#originMs() }
       if (group.length > 0) await this.#runGroup(group, [], fixed)
     } catch (thrown) {
       failGroup(group, thrown)

@@ -25,15 +25,17 @@ import type { Job, Missing, ScriptJobResult, TaskResult, WatchedTask } from './t
  */
 const taskMsMax = 50
 const outputBytesMax = 1024 * 1024
-const seedsMax = 0x4000_0000
 const outOfMemory = 'ERR The script ran out of memory or stack, and changed nothing'
 
-/** Creating an engine takes as long as running 30 scripts, so a thread caches a few engines with small heaps. */
+/** Creating an engine takes as long as running hundreds of scripts, so a thread caches a few engines with small heaps. */
 const enginesMax = 8
 const engineBytesMax = 2 * 1024 * 1024
 
 /** The cached engines by owner, least recently used first. */
 const engines = new Map<string, Engine>()
+
+/** Returns 48 bits. With 32, two of 100,000 scripts would probably draw the same random numbers. */
+const seedFrom = (random: SeededRandom): number => random.below(2 ** 16) * 2 ** 32 + random.u32()
 
 export function runTask(task: WatchedTask): TaskResult | Missing {
   const { owner, jobs, contents, nowMs, valueBytesMax, ttlMs, running } = task
@@ -46,7 +48,7 @@ export function runTask(task: WatchedTask): TaskResult | Missing {
   let bytes = 0
   for (const job of jobs) {
     const engine = engines.get(owner) ?? new Engine()
-    const keyspace = new Keyspace({ nowMs, valueBytesMax, ttlMs, seed: random.below(seedsMax), contentOf })
+    const keyspace = new Keyspace({ nowMs, valueBytesMax, ttlMs, seed: seedFrom(random), contentOf })
     // Tells the pool which job is running, so that it can stop one that takes too long.
     Atomics.store(running, 0, results.length + 1)
     const result = runJob(job, engine, keyspace, contents)
@@ -89,7 +91,7 @@ function runJob(
     else if ('script' in call) {
       const commands = new ScriptCommands(keyspace, copy, call, output)
       const mode = call.access === 'compile' ? 'compile' : version
-      const seed = keyspace.random.below(seedsMax)
+      const seed = seedFrom(keyspace.random)
       try {
         reply = engine.evaluate({ ...call, mode, seed, call: (args) => commands.call(args) })
       } catch (thrown) {

@@ -3,17 +3,17 @@
  * digits, lose the text of `error{err=...}`, and overrun its stack on a reply with deeply nested
  * tables.
  *
- * The wrapper takes its input from the end of ARGV. It returns the reply in RESP, or `!LINE
- * MESSAGE` after an error. The line is 0 if a tail call has hidden it, and -1 if the script does
- * not compile.
+ * The wrapper is compiled once, and is part of the state from which each run starts. Its function
+ * `run` takes its input from the end of ARGV. It returns the reply in RESP, or `!LINE MESSAGE` after
+ * an error. The line is 0 if a tail call has hidden it, and -1 if the script does not compile.
  */
 
-/** Runs the wrapper, which is the last argument, under a name that differs from that of the script. */
-export const bootstrap = "return loadstring(table.remove(ARGV), '=wrapper')()"
+export const bootstrap = 'return getmetatable(redis).run()'
 
 /**
  * The less obvious parts of the Lua code:
- * - `+ 0` turns -0 into 0, which would otherwise be printed with its sign.
+ * - `run` waits in the metatable of `redis`, which is not locked, so that it can remove itself
+ *   before the script starts.
  * - 7990 stays below the 8,000 values that Lua allows on the stack of one C function.
  * - `or nil` is for `redis.setresp(3)`, after which a null is nil instead of false.
  * - The depth of 2000 ends a reply whose table contains itself, before the stack overflows.
@@ -22,21 +22,26 @@ export const bootstrap = "return loadstring(table.remove(ARGV), '=wrapper')()"
  * - `raised` is an error that already has its Redis code, and so gets no `ERR` in front.
  */
 export const wrapper = String.raw`
-local type, rawget, format, take = type, rawget, string.format, table.remove
-local mode, seed = take(ARGV), take(ARGV)
-local script, problem = loadstring('local redis, server = ...;' .. take(ARGV), '@user_script')
-if not script then return '!-1 ' .. problem end
-if mode == 'compile' then return '+OK\r\n' end
-math.randomseed(seed)
+local type, rawget, format, take, redis = type, rawget, string.format, table.remove, redis
 
--- Returns a whole number as an integer, and any other with the fewest digits that keep its value.
+-- Returns the fewest digits that keep the value of a number, in the notation of Valkey.
 local function textOf(number)
-  if number % 1 == 0 and math.abs(number) <= 2^62 then return format('%.0f', number + 0) end
-  for digits = 15, 17 do
-    local text = format('%.' .. digits .. 'g', number)
-    if tonumber(text) == number then return (text:gsub('e%-0', 'e-')) end
+  if number % 1 == 0 and math.abs(number) <= 2^62 then return format('%d', number) end
+  if number ~= number or math.abs(number) == math.huge then return tostring(number) end
+  local text
+  for places = math.abs(number) < 2^-1022 and 0 or 14, 16 do
+    text = format('%.' .. places .. 'e', number)
+    if text + 0 == number then break end
   end
-  return 'nan'
+  local sign, first, rest, power = text:match('^(-?)(%d)%.?(%d-)0*e(.*)')
+  power = power + 0
+  local zeros = power - #rest
+  if zeros >= 0 and zeros < 8 then return sign .. first .. rest .. ('0'):rep(zeros) end
+  if zeros >= 0 or zeros <= -7 and math.abs(power) >= 4 then
+    return format('%s%s%s%se%+d', sign, first, rest == '' and '' or '.', rest, power)
+  end
+  if power < 0 then return sign .. '0.' .. ('0'):rep(-power - 1) .. first .. rest end
+  return sign .. first .. rest:sub(1, power) .. '.' .. rest:sub(power + 1)
 end
 
 -- unpack returns fewer values than a script can pass to a function.
@@ -61,7 +66,7 @@ local function try(...)
   return reply or nil
 end
 
-local api = setmetatable({
+local api = {
   REDIS_VERSION = '7.2.4', REDIS_VERSION_NUM = 0x070204,
   REPL_NONE = 0, REPL_AOF = 1, REPL_REPLICA = 2, REPL_SLAVE = 2, REPL_ALL = 3,
   replicate_commands = function() return true end,
@@ -86,26 +91,29 @@ local api = setmetatable({
     text = text:gsub('^%-', '')
     return {err = text:find(' ') and text or 'ERR ' .. text}
   end,
-}, {__index = redis})
+}
+for name, value in pairs(redis) do api[name] = api[name] or value end
+local hidden = {}
+rawset(_G, 'redis', setmetatable(api, hidden))
+rawset(_G, 'server', api)
 
-local isResp3, out = mode == '3', {}
+local out, isResp3 = {}
 local function line(mark, text) out[#out + 1] = mark .. text:gsub('[\r\n]', ' ') .. '\r\n' end
 local function bulk(mark, text) out[#out + 1] = mark .. #text .. '\r\n' .. text .. '\r\n' end
 local function scalar(mark, text) if isResp3 then line(mark, text) else bulk('$', text) end end
 local function write(value, depth)
   local kind = type(value)
   if kind == 'string' then return bulk('$', value) end
-  if kind == 'number' then
-    return line(':', format('%.0f', math.abs(value) < 2^63 and math.modf(value) + 0 or -2^63))
-  end
+  if kind == 'number' then return line(':', format('%d', value)) end
   if kind == 'boolean' and resp == 3 and isResp3 then return line('#', value and 't' or 'f') end
   if value == true or value == false and resp == 3 then return line(':', value and '1' or '0') end
   if kind ~= 'table' then return line(isResp3 and '_' or '$-1', '') end
   if depth > 2000 then return line('-', 'ERR reached lua stack limit') end
   local function field(name, wanted) return type(rawget(value, name)) == wanted and value[name] end
-  if field('err', 'string') then return line('-', value.err) end
-  if field('ok', 'string') then return line('+', value.ok) end
-  if field('double', 'number') then return scalar(',', textOf(value.double)) end
+  if field('err', 'string') then return line('-', (value.err:match('^%Z*'):gsub('[\r\n]+$', ''))) end
+  if field('ok', 'string') then return line('+', value.ok:match('^%Z*')) end
+  local double = field('double', 'number')
+  if double then return scalar(',', double ~= double and 'nan' or double == 0 and tostring(double) or textOf(double)) end
   if field('big_number', 'string') then return scalar('(', (value.big_number:gsub('[\r\n]', ' '))) end
   local verbatim, map, set = field('verbatim_string', 'table'), field('map', 'table'), field('set', 'table')
   if verbatim and type(verbatim.format) == 'string' and type(verbatim.string) == 'string' then
@@ -130,16 +138,29 @@ local function write(value, depth)
 end
 
 local at = 0
-local succeeded, thrown = xpcall(function() write(script(api, api), 0) end, function(thrown)
+local function findLine(thrown)
   for level = 3, 8 do
     at = tonumber(select(2, pcall(error, '', level)):match('^user_script:(%d+)')) or 0
     if at > 0 then break end
   end
   return thrown
-end)
-if succeeded then return table.concat(out) end
-if type(thrown) == 'table' then raised = rawget(thrown, 'err') thrown = raised
-else thrown = tostring(thrown) end
-if type(thrown) ~= 'string' then return '!' .. at .. ' ERR unknown error' end
-return '!' .. at .. (thrown == raised and ' ' or ' ERR ') .. thrown
+end
+
+function hidden.run()
+  hidden.run = nil
+  local mode = take(ARGV)
+  local script, problem = loadstring(take(ARGV), '@user_script')
+  if not script then return '!-1 ' .. problem end
+  if mode == 'compile' then return '+OK\r\n' end
+  isResp3 = mode == '3'
+  local succeeded, result = xpcall(script, findLine)
+  if succeeded then
+    write(result, 0)
+    return table.concat(out)
+  end
+  if type(result) == 'table' then raised = rawget(result, 'err') result = raised
+  else result = tostring(result) end
+  if type(result) ~= 'string' then return '!' .. at .. ' ERR unknown error' end
+  return '!' .. at .. (result == raised and ' ' or ' ERR ') .. result
+end
 `

@@ -32,6 +32,28 @@ test('EVAL stores values, expiries and deletes (slow)', async () => {
   assert.equal(await client.call('hget', '{a}hash', 'field'), '1700000000000123')
 })
 
+test('A token bucket that formats its times with %d limits the calls, and its key expires by PXAT (slow)', async () => {
+  const takeToken = `local capacity, refillMs, nowMs = tonumber(ARGV[1]), tonumber(ARGV[2]), tonumber(ARGV[3])
+    local tokens, sinceMs = (redis.call('get', KEYS[1]) or capacity .. ' ' .. ARGV[3]):match('(%d+) (%d+)')
+    local refills = math.floor((nowMs - sinceMs) / refillMs)
+    tokens = math.min(capacity, tokens + refills)
+    if tokens == 0 then return 0 end
+    local state = string.format('%d %d', tokens - 1, sinceMs + refills * refillMs)
+    redis.call('set', KEYS[1], state, 'pxat', ('%d'):format(nowMs + capacity * refillMs))
+    return 1`
+  const [startMs, hourMs] = [Date.now(), 3_600_000]
+  const passedAt = async (nowMs: number): Promise<number> => {
+    const calls = Array.from({ length: 100 }, () =>
+      client.callPatiently('eval', takeToken, 1, 'bucket', 5, hourMs, nowMs),
+    )
+    return (await Promise.all(calls)).reduce((sum: number, reply) => sum + Number(reply), 0)
+  }
+  assert.equal(await passedAt(startMs), 5)
+  assert.equal(await client.call('get', 'bucket'), `0 ${startMs}`)
+  assert.equal(await client.call('pexpiretime', 'bucket'), startMs + 5 * hourMs)
+  assert.equal(await passedAt(startMs + 2 * hourMs), 2)
+})
+
 test('Writes before an error stay (slow)', async () => {
   const reply = await client.call('eval', "redis.call('set', KEYS[1], 'x')\nredis.call('incr', KEYS[1])", 1, 'partly')
   assert.match(errorIn(reply), /^ERR value is not an integer .* on @user_script:2\. The command was 'incr partly'\.$/)

@@ -1,12 +1,15 @@
 /** Sends the same scripts to Sunwise and to a real `redis-server`, and compares the replies. */
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
+import { after, before, describe, test } from 'node:test'
+import { SeededRandom } from '../../../../src/base/seeded-random.ts'
 import { lacksProgram, programPath } from '../../../support/facilities.ts'
 import { type Resp, RespClient, startRedisServer } from '../../../support/redis.ts'
 import { temporaryDirectory } from '../../../support/temporary-directory.ts'
 import { TestProcess } from '../../../support/test-process.ts'
 import { unusedPort } from '../../../support/unused-port.ts'
 import { until } from '../../../support/wait.ts'
+import { cases, seed } from '../../../tier.ts'
+import { randomScript } from './random-scripts.ts'
 
 /** One for each line. A tilde begins a new line within a script. */
 const scripts = String.raw`
@@ -61,6 +64,14 @@ return (
 return {cjson.encode({a = {1, 2.5, 'x'}}), cjson.decode('[1,"a",{"b":null}]'), tostring(10 / 2)}
 return cjson.decode('{')
 return {cmsgpack.unpack(cmsgpack.pack({1, 'a', {2}})), struct.pack('>I2', 258), bit.band(12, 10)}
+return {2^31, -2^31 - 1, 1799136000123, 2^53 + 2, -2^53 - 2, -2^63}
+return {redis.call('incrby', KEYS[1], 2^53), redis.call('incrby', KEYS[1], 3), redis.call('decrby', KEYS[2], 2^40)}
+redis.call('set', KEYS[1], 1, 'pxat', string.format('%d', 5e12)) return redis.call('pexpiretime', KEYS[1])
+return {_G.redis.call('echo', 1799136000123456), loadstring('return redis.call("echo", -2^53)')(), ...}
+return {tostring(cjson.null), tostring(tonumber('0x')), {ok = 'a\0b'}, {err = 'MY text\r\n'}}
+local function f()~return string.format('%d', {})~end~return {f()}
+error('text', 2)
+redis.call = nil
 #!lua~return missing
 #!lua flags=no-writes,allow-stale~redis.call('set', KEYS[1], 1)
 #!lua flags=other~return 1
@@ -97,25 +108,46 @@ function withoutNames(reply: Resp): Resp {
 
 const skip = lacksProgram('redis-server')
 
-test('Scripts reply as in redis-server (slow)', { skip }, async (t) => {
-  await using held = new AsyncDisposableStack()
-  const server = await startRedisServer()
-  held.defer(() => server.close())
-  const port = await unusedPort()
-  const flags = ['--bind', '127.0.0.1', '--port', `${port}`, '--save', '']
-  const redis = held.use(new TestProcess([programPath('redis-server')!, ...flags], { cwd: temporaryDirectory(t) }))
-  await until('redis-server is ready', () => redis.stdout.includes('Ready to accept'), redis.waiting())
-  const repliesAt = async (at: number): Promise<unknown[]> => {
-    using client = await RespClient.connect(at)
-    const replies: unknown[] = []
-    for (const version of [2, 3]) {
-      await client.call('hello', version)
-      for (const args of commands) {
-        await client.call('del', '{k}a', '{k}b')
-        replies.push({ version, command: args.join(' '), reply: withoutNames(await client.call(...args)) })
+describe('Scripts reply as in redis-server (slow)', { skip }, () => {
+  const held = new AsyncDisposableStack()
+  let ports: readonly [ours: number, theirs: number]
+
+  before(async () => {
+    const server = await startRedisServer()
+    held.defer(() => server.close())
+    const port = await unusedPort()
+    const flags = ['--bind', '127.0.0.1', '--port', `${port}`, '--save', '']
+    const redis = held.use(new TestProcess([programPath('redis-server')!, ...flags], { cwd: temporaryDirectory() }))
+    await until('redis-server is ready', () => redis.stdout.includes('Ready to accept'), redis.waiting())
+    ports = [server.port, port]
+  })
+  after(() => held.disposeAsync())
+
+  test('Replies, commands and errors are the same', async () => {
+    const repliesAt = async (at: number): Promise<unknown[]> => {
+      using client = await RespClient.connect(at)
+      const replies: unknown[] = []
+      for (const version of [2, 3]) {
+        await client.call('hello', version)
+        for (const args of commands) {
+          await client.call('del', '{k}a', '{k}b')
+          replies.push({ version, command: args.join(' '), reply: withoutNames(await client.call(...args)) })
+        }
       }
+      return replies
     }
-    return replies
-  }
-  assert.deepEqual(await repliesAt(server.port), await repliesAt(port))
+    assert.deepEqual(await repliesAt(ports[0]), await repliesAt(ports[1]))
+  })
+
+  test('Random calls of the library have the same results, with numbers of every size', async () => {
+    using sunwise = await RespClient.connect(ports[0])
+    using redis = await RespClient.connect(ports[1])
+    const random = new SeededRandom(seed)
+    for (let round = 0; round < cases(5000); round++) {
+      const script = randomScript(random)
+      const [ours, theirs] = await Promise.all([sunwise.call('eval', script, 0), redis.call('eval', script, 0)])
+      assert.ok(Array.isArray(theirs), script)
+      assert.deepEqual({ script, reply: ours }, { script, reply: theirs })
+    }
+  })
 })
