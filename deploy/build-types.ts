@@ -25,7 +25,8 @@ function removeUnused(types: string): void {
 export function buildTypes(outdir: string): void {
   const types = join(outdir, 'types')
   const compiler = join(dirname(createRequire(import.meta.url).resolve('typescript/package.json')), 'bin', 'tsc')
-  const flags = ['-p', join(root, 'tsconfig.build.json'), '--outDir', types]
+  // `npm run check` finds type errors. Here they would stop an install or `npm start`.
+  const flags = ['-p', join(root, 'tsconfig.build.json'), '--noCheck', '--outDir', types]
   execFileSync(process.execPath, [compiler, ...flags], { stdio: 'inherit' })
   removeUnused(types)
   writeFileSync(join(types, 'package.json'), '{ "type": "commonjs" }\n')

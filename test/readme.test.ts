@@ -196,8 +196,10 @@ test('masked() keeps whether replicas agree, and whether a shard has done any wo
 })
 
 test('The tutorials need neither a global install nor a recent Node on the PATH', () => {
-  for (const [path, page] of pages) {
+  for (const [path, whole] of pages) {
     if (!path.startsWith('docs/tutorials/')) continue
+    // That section is for applications, and is no step of a tutorial.
+    const page = whole.replace(/^### Outside a clone$.*?(?=^## )/ms, '')
     // npm and npx find the clone's own Node, but the shell finds that of the system.
     assert.doesNotMatch(page, /(?<!npx )\bnode \S+\.[jt]s\b/, path)
     assert.doesNotMatch(page, /\bnpm .*(?:-g|--global)\b/, path)
@@ -318,7 +320,7 @@ test('Every command, script, flag, variable and metric that the pages name exist
     ...['main', 'tools/compare', 'tools/profile'].map((name) => `native-free-bench/${name}.ts`),
   ]
   const options = programs.map((path) => readFileSync(join(root, path), 'utf8')).join('\n')
-  // Flags of docs/scripts/readme.ts, Node, curl, npm, tar, systemctl, docker, kubectl, helm, aws,
+  // Flags of docs/scripts/readme.ts, Node, curl, npm, Bun, tar, systemctl, docker, kubectl, helm, aws,
   // esbuild and VitePress.
   const foreign = [
     '--base',
@@ -336,6 +338,9 @@ test('Every command, script, flag, variable and metric that the pages name exist
     '--cacert',
     '--oauth2-bearer',
     '--omit',
+    '--install-links',
+    '--allow-git',
+    '--trust',
     '--sbom-format',
     '--ignore-scripts',
     '--strip-components',

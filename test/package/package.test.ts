@@ -32,6 +32,7 @@ import { compatSkip } from '../support/sources.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { TestProcess } from '../support/test-process.ts'
 import { until, within } from '../support/wait.ts'
+import { installFlags, nodeOf, oldest } from './node-versions.ts'
 
 // The installed program runs the first `node` in PATH, which must be this one.
 process.env['PATH'] = `${dirname(process.execPath)}:${process.env['PATH']}`
@@ -48,20 +49,6 @@ const manifest = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as
   dependencies: Record<string, string>
   devDependencies: Record<string, string>
 }
-const installFlags = ['--ignore-scripts', '--prefer-offline', '--no-audit', '--no-fund', '--silent']
-
-const oldest = /\d+\.\d+\.\d+/.exec(manifest.engines.node)![0]
-
-/** Installs another Node version from npm, once. Returns the path of its program. */
-async function nodeOf(version: string): Promise<string> {
-  const prefix = join(folder, `node-${version}`)
-  const name = `node-${process.platform}-${process.arch}`
-  const path = join(prefix, 'node_modules', name, 'bin', 'node')
-  if (!existsSync(path))
-    await run('npm', ['install', ...installFlags, '--prefix', prefix, `${name}@${version}`], { timeout: 240_000 })
-  return path
-}
-
 const MiB = 1024 * 1024
 const memoryBytes = 128 * MiB
 
