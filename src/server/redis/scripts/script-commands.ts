@@ -59,14 +59,22 @@ export class ScriptCommands {
   readonly #copy: { has(key: string): boolean }
   readonly #script: ScriptCall
   readonly #output: JobOutput
+  readonly #nowUs: number
   #messageBytes = 0
 
   /** `copy` has the keys that were read for the keyspace. PUBLISH and refused commands add themselves to `output`. */
-  constructor(keyspace: Keyspace, copy: { has(key: string): boolean }, script: ScriptCall, output: JobOutput) {
+  constructor(
+    keyspace: Keyspace,
+    copy: { has(key: string): boolean },
+    script: ScriptCall,
+    output: JobOutput,
+    nowUs: number,
+  ) {
     this.#keyspace = keyspace
     this.#copy = copy
     this.#script = script
     this.#output = output
+    this.#nowUs = nowUs
   }
 
   /** @throws MissingKeys */
@@ -101,14 +109,13 @@ export class ScriptCommands {
   }
 
   #callWithoutKeys(name: string, args: Args): Reply {
-    const { nowMs } = this.#keyspace
     switch (name) {
       case 'ping':
         return args.length > 2 ? wrongArity(args) : (args[1] ?? status('PONG'))
       case 'echo':
         return args.length === 2 ? args[1]! : wrongArity(args)
       case 'time':
-        return args.length === 1 ? [String(Math.floor(nowMs / 1000)), String((nowMs % 1000) * 1000)] : wrongArity(args)
+        return args.length === 1 ? [String(Math.floor(this.#nowUs / 1e6)), String(this.#nowUs % 1e6)] : wrongArity(args)
       case 'publish':
       case 'spublish':
         return args.length === 3

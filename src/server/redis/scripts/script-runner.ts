@@ -307,7 +307,7 @@ export class ScriptRunner {
     if (first.watched.some(({ key, etag }) => etags.get(key) !== etag)) {
       return fail(first, new SunwiseError('PRECONDITION_FAILED', 'A watched key has changed', { outcome: 'none' }))
     }
-    fixed.nowMs ??= Math.floor(clock.epochMs())
+    fixed.nowMs ??= withFraction(clock.epochMs())
     let { nowMs } = fixed
     // The leader has returned these values, so they have not expired. If this node's clock is
     // ahead, the script would treat them as missing, and could take a lock that is still held. So
@@ -334,6 +334,15 @@ export class ScriptRunner {
       ),
     )
   }
+}
+
+/**
+ * Adds the fraction that the wall clock lacks, because scripts take the microseconds of TIME for
+ * unique. The precise clock does not follow a jump of the wall clock, so it only gives the fraction.
+ */
+function withFraction(epochMs: number): number {
+  const fraction = performance.timeOrigin + performance.now() - epochMs
+  return epochMs + Math.min(Math.max(fraction, 0), 0.999)
 }
 
 /** Returns the first jobs of a queue, as many as fit into one transaction together with `otherKeys`. */

@@ -38,7 +38,8 @@ const engines = new Map<string, Engine>()
 const seedFrom = (random: SeededRandom): number => random.below(2 ** 16) * 2 ** 32 + random.u32()
 
 export function runTask(task: WatchedTask): TaskResult | Missing {
-  const { owner, jobs, contents, nowMs, valueBytesMax, ttlMs, running } = task
+  const { owner, jobs, contents, valueBytesMax, ttlMs, running } = task
+  const nowMs = Math.floor(task.nowMs)
   for (const content of contents.values()) countCopied(content?.value.length ?? 0)
   const changes = new Map<string, Content | undefined>()
   const contentOf = (key: string): Content | undefined => (changes.has(key) ? changes : contents).get(key)
@@ -51,7 +52,8 @@ export function runTask(task: WatchedTask): TaskResult | Missing {
     const keyspace = new Keyspace({ nowMs, valueBytesMax, ttlMs, seed: seedFrom(random), contentOf })
     // Tells the pool which job is running, so that it can stop one that takes too long.
     Atomics.store(running, 0, results.length + 1)
-    const result = runJob(job, engine, keyspace, contents)
+    // As in Redis, each job sees a later microsecond than the one before it.
+    const result = runJob(job, engine, keyspace, contents, Math.floor(task.nowMs * 1000) + results.length)
     Atomics.store(running, 0, 0)
     keepIfSmall(owner, engine)
     // Only the first job can ask for missing keys. A later job runs again in the next task.
@@ -81,6 +83,7 @@ function runJob(
   engine: Engine,
   keyspace: Keyspace,
   copy: WatchedTask['contents'],
+  nowUs: number,
 ): ScriptJobResult | MissingKeys {
   const output: JobOutput = { messages: [], refused: undefined }
   const replies: Reply[] = []
@@ -89,7 +92,7 @@ function runJob(
     let reply: Reply
     if (bytes > RedisLimits.replyBytesMax) reply = replyTooLarge
     else if ('script' in call) {
-      const commands = new ScriptCommands(keyspace, copy, call, output)
+      const commands = new ScriptCommands(keyspace, copy, call, output, nowUs)
       const mode = call.access === 'compile' ? 'compile' : version
       const seed = seedFrom(keyspace.random)
       try {

@@ -43,7 +43,7 @@ export type ScriptTask = {
   readonly contents: ReadonlyMap<string, Content | undefined>
   /** The random seed. With the same seed, time and contents, the jobs produce the same results. */
   readonly seed: number
-  /** Milliseconds since 1970. */
+  /** Milliseconds since 1970, with a fraction. */
   readonly nowMs: number
   readonly valueBytesMax: number
   /** The default time to live of the bucket, if it has one. */

@@ -19,7 +19,7 @@ export const bootstrap = 'return getmetatable(redis).run()'
  * - The depth of 2000 ends a reply whose table contains itself, before the stack overflows.
  * - The levels 3 to 8 are the callers of the error handler. Scripts have no `debug` library, so
  *   the handler raises an error at each level, until its position is in the script.
- * - `raised` is an error that already has its Redis code, and so gets no `ERR` in front.
+ * - An error that is a table already has its Redis code, and so gets no `ERR` in front.
  */
 export const wrapper = String.raw`
 local type, rawget, format, take, redis = type, rawget, string.format, table.remove, redis
@@ -50,7 +50,7 @@ local function spread(args, first, last)
   return args[first], spread(args, first + 1, last)
 end
 
-local resp, raised = 2
+local resp = 2
 local function try(...)
   local args, count = {...}, select('#', ...)
   for i = 1, count do
@@ -74,9 +74,8 @@ local api = {
   pcall = try,
   call = function(...)
     local reply = try(...)
-    if type(reply) ~= 'table' or not reply.err then return reply end
-    raised = reply.err
-    error(raised, 0)
+    if type(reply) == 'table' and reply.err then error(reply) end
+    return reply
   end,
   setresp = function(version)
     if version ~= 2 and version ~= 3 then error('RESP version must be 2 or 3.', 0) end
@@ -158,9 +157,7 @@ function hidden.run()
     write(result, 0)
     return table.concat(out)
   end
-  if type(result) == 'table' then raised = rawget(result, 'err') result = raised
-  else result = tostring(result) end
-  if type(result) ~= 'string' then return '!' .. at .. ' ERR unknown error' end
-  return '!' .. at .. (result == raised and ' ' or ' ERR ') .. result
+  if type(result) == 'table' then result = rawget(result, 'err') else result = 'ERR ' .. tostring(result) end
+  return '!' .. at .. ' ' .. (type(result) == 'string' and result or 'ERR unknown error')
 end
 `

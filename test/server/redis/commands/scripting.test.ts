@@ -54,6 +54,12 @@ test('A token bucket that formats its times with %d limits the calls, and its ke
   assert.equal(await passedAt(startMs + 2 * hourMs), 2)
 })
 
+test('Each script gets its own microsecond from TIME (slow)', async () => {
+  const record = "return redis.call('sadd', KEYS[1], table.concat(redis.call('time'), '.'))"
+  await Promise.all(Array.from({ length: 200 }, () => client.callPatiently('eval', record, 1, 'times')))
+  assert.equal(await client.call('scard', 'times'), 200)
+})
+
 test('Writes before an error stay (slow)', async () => {
   const reply = await client.call('eval', "redis.call('set', KEYS[1], 'x')\nredis.call('incr', KEYS[1])", 1, 'partly')
   assert.match(errorIn(reply), /^ERR value is not an integer .* on @user_script:2\. The command was 'incr partly'\.$/)

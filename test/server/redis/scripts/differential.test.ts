@@ -72,6 +72,9 @@ return {tostring(cjson.null), tostring(tonumber('0x')), {ok = 'a\0b'}, {err = 'M
 local function f()~return string.format('%d', {})~end~return {f()}
 error('text', 2)
 redis.call = nil
+return {select(2, pcall(error, {err = 'MY text'})) .. '', type(select(2, pcall(error, {err = {}})))}
+return {xpcall(function() redis.call('incr', KEYS[1], 1) end, type)}
+redis.call('sadd', KEYS[1], 1) error(select(2, pcall(redis.call, 'get', KEYS[1])), 0)
 #!lua~return missing
 #!lua flags=no-writes,allow-stale~redis.call('set', KEYS[1], 1)
 #!lua flags=other~return 1

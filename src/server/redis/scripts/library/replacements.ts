@@ -5,6 +5,7 @@
  * A replacement takes the place of the C function, and not of its Lua value. So scripts cannot reach
  * the original, and an error has the name and the line that it has in Redis, even after a tail call.
  */
+import { isOfType, LuaType } from '../heap-format.ts'
 import type { CReplacement } from './call.ts'
 import { asInt, asPosition, convertArguments } from './integers.ts'
 import * as json from './json.ts'
@@ -25,9 +26,21 @@ const converting =
 const [ints, positions] = [converting(asInt), converting(asPosition)]
 const withPosition = ints(2)
 
+/** As in Redis 7, `pcall` returns the text of an error such as `{err = 'ERR text'}`. */
+const pcall: CReplacement = (call, original) => {
+  const count = call.run(original)
+  const [status, thrown] = [call.get(1), call.get(2)]
+  if (isOfType(status, LuaType.boolean) && status.address === 0 && isOfType(thrown, LuaType.table)) {
+    const text = call.heap.find(thrown, 'err')
+    if (isOfType(text, LuaType.string)) call.set(2, text)
+  }
+  return count
+}
+
 export const replacementsOf = (random: Rand48): Readonly<Record<string, CReplacement>> => ({
   collectgarbage: ints(2),
   error: ints(2),
+  pcall,
   select: ints(1),
   tonumber: text.tonumber,
   tostring: text.tostring,
