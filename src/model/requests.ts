@@ -34,7 +34,20 @@ export type QuorumLevel = 'one' | 'prefer-quorum' | 'quorum' | 'each' | 'all' | 
 export type ETag = string
 
 /** Says whether the client of a request has gone. It is polled, so an `AbortSignal` fits too. */
-export type ClientSignal = { readonly aborted: boolean }
+export type ClientSignal = {
+  readonly aborted: boolean
+  /** Set if the writes of the client's connection continue after it has closed (buckets/router/late-writes.ts). */
+  readonly lateStamps?: LateStamps
+}
+
+/** The stamps of one connection's writes, in microseconds since 1970. */
+export type LateStamps = {
+  readonly isClosed: boolean
+  /** Returns the stamp for a write after the close. It is above those of the connection's earlier writes of the key. */
+  stampUsOf(keyHash: number): number
+  /** Records the stamp that a write of the connection has taken. */
+  add(keyHash: number, stampUs: number): void
+}
 
 export type ReadOptions = {
   /** The reads of one user wait for memory behind each other, and not behind those of others. */

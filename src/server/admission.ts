@@ -174,6 +174,7 @@ export class Permit {
   readonly #onClosed: () => void
   readonly #buffers: Reservation
   #isReleased = false
+  #onRelease: (() => void)[] | undefined = undefined
   #loginByMs = 0
   #requestsLeft = 0
   #tlsBytes = 0
@@ -264,10 +265,25 @@ export class Permit {
     this.#onClosed()
   }
 
-  /** Call this when the connection has closed. */
+  /** Whether the connection still works although its socket has closed, and so still counts. */
+  get isRetained(): boolean {
+    return this.#onRelease !== undefined
+  }
+
+  /** Keeps the permit after its socket has closed. `release` calls `onRelease`, also if a limit is the cause. */
+  retain(onRelease: () => void): void {
+    if (this.#isReleased) onRelease()
+    else this.#onRelease = [...(this.#onRelease ?? []), onRelease]
+  }
+
+  /** Call this when the connection has ended. */
   release(): void {
-    if (!this.#isReleased) this.#leave()
+    if (this.#isReleased) return
+    const callbacks = this.#onRelease ?? []
+    this.#leave()
     this.#isReleased = true
+    this.#onRelease = undefined
+    for (const callback of callbacks) callback()
   }
 
   #awaitLogin(): void {

@@ -133,7 +133,8 @@ export class Listener {
    * 1. Connections close after their last response, so that clients go to another node. For a
    *    moment new requests are still served.
    * 2. New connections are refused, and idle ones are closed.
-   * 3. After `graceMs` the remaining connections are destroyed, and `lastingRequests` are dropped.
+   * 3. After `graceMs` the remaining connections are destroyed, and the work of closed ones is
+   *    dropped.
    */
   async drain(graceMs: number): Promise<void> {
     this.isDraining = true
@@ -149,8 +150,10 @@ export class Listener {
       closeSome()
       await closed
       clearInterval(timer)
-      while (this.lastingRequests > 0 && performance.now() < deadlineMs)
+      const retained = (): Permit[] => [...this.#connections.keys()].filter(({ isRetained }) => isRetained)
+      while (this.lastingRequests + retained().length > 0 && performance.now() < deadlineMs)
         await new Promise((resolve) => setTimeout(resolve, drainPollMs))
+      for (const permit of retained()) permit.release()
     }
     this.hasStopped = true
     clearInterval(this.#ticker)
@@ -230,11 +233,12 @@ export class Listener {
     counters.add(Counter.connectionsAccepted)
     // An error without a handler would crash the thread. `close` follows it, and cleans up.
     socket.on('error', ignore)
-    socket.on('close', () => {
+    const forget = (): void => {
       this.#connections.delete(permit)
       permit.release()
       counters.add(Counter.connections, -1)
-    })
+    }
+    socket.on('close', () => (permit.isRetained ? permit.retain(forget) : forget()))
     const connection = this.#tls?.accept(socket, permit) ?? this.#protocol(socket, permit)
     this.#connections.set(permit, { socket, connection })
   }

@@ -11,6 +11,7 @@
  */
 import { noBytes } from '../../base/bytes.ts'
 import { type ErrorCode, messageOf, SunwiseError } from '../../base/errors.ts'
+import { clientGone } from '../../cluster/request-errors.ts'
 import { BucketLimits } from '../../config.ts'
 import { FrameKind } from '../../engine/frames/frame.ts'
 import { RequestFlag } from '../../engine/frames/request-frame.ts'
@@ -37,11 +38,14 @@ import {
   type ActorIndex,
   covers,
   hasValue,
+  isDeleted,
   liveVersions,
   returnedToWriter,
   type VectorEntry,
   type VersionSet,
 } from '../../model/versions/version-set.ts'
+import { isWrittenAfter } from '../router/late-writes.ts'
+import { RecentDeletes } from './recent-deletes.ts'
 import {
   deletesInPlace,
   firstPassReplacesInPlace,
@@ -56,6 +60,7 @@ export class AvailableApplier implements Applier {
   readonly kinds = [FrameKind.write]
   readonly #writer: KeyWriter
   readonly #counts: { siblingWarnings: number }
+  readonly #recentDeletes = new RecentDeletes()
 
   constructor(writer: KeyWriter, counts: { siblingWarnings: number }) {
     this.#counts = counts
@@ -112,6 +117,7 @@ export class AvailableApplier implements Applier {
     const sync = writer.mustSync()
     if (!this.#stage(record, record.bytes(frame.keyBytes), isDelete, sync)) return 'needsSpace'
     store.useCounter(frame.partition, counter)
+    if (isDelete) this.#recentDeletes.add(frame.keyHash, Math.floor(nowMs))
     summarizeRecord(result, frame, record, record.isLive(nowMs))
     return writer.respondStaged(this.#responseFlags(hadValue), sync)
   }
@@ -198,8 +204,11 @@ export class AvailableApplier implements Applier {
     // will be written, because a later write would get that counter.
     if (this.#isCounterKnown(dot.counter, set, mutation)) return 'needsActor'
 
-    const next = this.#setAfter(set, mutation, dot, nowMs)
+    const next = isReplicated
+      ? this.#setAfterInCluster(set, mutation, dot, nowMs)
+      : this.#setAfterOnSingleNode(set, mutation, dot, nowMs)
     if (next === 'OVERLOADED') return noActorIndex()
+    if (next === 'ABORTED') return clientGone()
     const flags = this.#responseFlags(isDelete && hasValue(set, nowMs))
     const actor = hasApplied(set, mutation) ? actorOfWrite(set, mutation) : dot.actor
     const isUnchanged = next === set || (!isReplicated && staysDeleted(set, next, mutation, isStored))
@@ -226,10 +235,33 @@ export class AvailableApplier implements Applier {
   }
 
   /** Returns the key's versions after the write, or `set` itself if the write changes nothing. */
-  #setAfter(set: VersionSet, mutation: Mutation, dot: VectorEntry, nowMs: number): VersionSet | 'OVERLOADED' {
+  #setAfterInCluster(set: VersionSet, mutation: Mutation, dot: VectorEntry, nowMs: number): VersionSet | 'OVERLOADED' {
     const writer = this.#writer
-    if (this.#isReplicated && isClosed(mutation.stamp?.timeUs ?? 0, writer.closedMs(nowMs))) return set
+    if (isClosed(mutation.stamp?.timeUs ?? 0, writer.closedMs(nowMs))) return set
     return apply(set, mutation, dot, writer.store.actors, { timeUs: 1000 * Math.floor(nowMs), id: noId })
+  }
+
+  /**
+   * Like `#setAfterInCluster`. Only a late write (../router/late-writes.ts) has a stamp that is not
+   * blind, and no context. It is ABORTED if the shard cannot tell whether its key was deleted after it.
+   */
+  #setAfterOnSingleNode(
+    set: VersionSet,
+    mutation: Mutation,
+    dot: VectorEntry,
+    nowMs: number,
+  ): VersionSet | 'OVERLOADED' | 'ABORTED' {
+    const { store, frame } = this.#writer
+    const deletes = this.#recentDeletes
+    const lateUs = mutation.isBlind || mutation.context !== undefined ? undefined : mutation.stamp?.timeUs
+    const timeMs = Math.floor(lateUs === undefined ? nowMs : lateUs / 1000)
+    if (lateUs !== undefined) {
+      if (isWrittenAfter(set, lateUs) || deletes.timeMsOf(frame.keyHash) > timeMs) return set
+      if (mutation.kind === 'put' && isDeleted(set) && deletes.forgottenMs > timeMs) return 'ABORTED'
+    }
+    if (mutation.kind === 'delete') deletes.add(frame.keyHash, timeMs)
+    const own = lateUs === undefined ? mutation : { ...mutation, stamp: undefined }
+    return apply(set, own, dot, store.actors, { timeUs: 1000 * timeMs, id: noId })
   }
 
   /**

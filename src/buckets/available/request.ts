@@ -7,9 +7,11 @@ import { noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import type { QuorumList } from '../../cluster/coordinator/quorum-list.ts'
 import { ReceiptUse } from '../../cluster/receipts.ts'
+import { BucketLimits } from '../../config.ts'
 import { FrameKind } from '../../engine/frames/frame.ts'
 import { RequestFlag } from '../../engine/frames/request-frame.ts'
 import { ResponseFrame } from '../../engine/frames/response-frame.ts'
+import { summaryModifiedAtMs } from '../../engine/frames/write-summary.ts'
 import type {
   Callback,
   ListPage,
@@ -21,10 +23,11 @@ import type {
 } from '../../model/requests.ts'
 import { partitionOfKey } from '../../model/slots.ts'
 import { decodeContext } from '../../model/versions/context.ts'
-import { bareMutation, type Mutation } from '../../model/versions/mutation.ts'
+import { bareMutation, contextOf, type Mutation } from '../../model/versions/mutation.ts'
 import type { BucketRequests } from '../kind.ts'
-import { ClientRequest, ClientRequestPool, checkWriteLevel, type RouterParts } from '../router/client-request.ts'
+import { ClientRequestPool, checkWriteLevel, type RouterParts } from '../router/client-request.ts'
 import { KeyReads } from '../router/key-reads.ts'
+import { isWrittenAfter, LastingWrite, RecordReads } from '../router/late-writes.ts'
 import { noWriteOptions, type Writable } from '../router/mutations.ts'
 import { digestETagOf } from '../router/record-view.ts'
 import type { RecordFormat } from '../router/response-builder.ts'
@@ -41,7 +44,7 @@ export const availableFormat: RecordFormat = {
   etagOf: digestETagOf,
 }
 
-class KeyWrite extends ClientRequest<WriteResponse> {
+class KeyWrite extends LastingWrite {
   #partition = 0
   #keyBytes = 0
   #isDelete = false
@@ -66,21 +69,44 @@ class KeyWrite extends ClientRequest<WriteResponse> {
     this.#isBlind = mutation.isBlind
     this.#needsResponse = options.needsResponse !== false
     this.#borrows = options.borrows === true
-    this.run(bucket, options, done)
+    this.runWrite(bucket, key, options, mutation.stamp?.timeUs ?? 0, done)
   }
 
-  protected override begin(): void {
+  protected submit(): void {
     // Only a cluster has blind writes. The shard of a single node keeps their order, and stores each cheaply.
     if (this.#isBlind) this.parts.writeQueues.submit(this.frame, this, blindWriteCombiner)
-    else super.begin()
+    else this.parts.service.submit(this.frame, this, 0)
     // The service has copied the frame. Release its buffer now, so that the next request reuses it
     // while it is still in the processor's cache.
-    this.frame.release()
+    if (!this.mayRestart) this.frame.release()
   }
 
-  onResult(result: ResponseFrame | SunwiseError): void {
+  protected submitLate(mutation: Mutation, stampUs: number): void {
+    const { clock, member, mutations } = this.parts
+    const { id } = mutations.stampOf(noWriteOptions, undefined)
+    // The shard of a single node compares the stamp by itself (apply.ts).
+    if (member === undefined) return this.submitInstead({ ...mutation, stamp: { timeUs: stampUs, id } })
+    this.readRecord(({ set, actors }) => {
+      // The later write would have replaced this one, so nothing is left to do.
+      if (isWrittenAfter(set, stampUs)) return this.deliverNothing()
+      // The replicas refuse a stamp before their closed timestamp.
+      const timeUs = Math.max(stampUs, 1000 * Math.floor(clock.epochMs() - BucketLimits.stampAgeMsMax / 2))
+      // This is the form of a second pass (writes.ts), for which the coordinator takes no new stamp.
+      const context = contextOf(set, actors)
+      this.submitInstead({ ...mutation, stamp: { timeUs, id }, context }, timeUs)
+    })
+  }
+
+  /** A put or a delete has the same effect if it is applied twice. */
+  protected override mayRepeat(): boolean {
+    return true
+  }
+
+  protected onWritten(result: ResponseFrame | SunwiseError): void {
     if (!(result instanceof ResponseFrame)) return this.deliver(result, undefined)
-    const { responses, sharedReplicaMap, onDegraded } = this.parts
+    const { clock, responses, sharedReplicaMap, onDegraded } = this.parts
+    // The summary of a delete has no time.
+    if (this.needsStamp) this.noteStamp((!this.#isDelete && summaryModifiedAtMs(result.body)) || clock.epochMs())
     const { id } = this.bucket
     // Even if the caller needs no response, a receipt must be read to count degraded writes. The
     // receipt lists the replicas that have acknowledged, and a single node sends none.
@@ -108,7 +134,8 @@ export class AvailableRequests extends KeyReads implements BucketRequests {
 
   constructor(parts: RouterParts) {
     super(parts, availableFormat)
-    this.#writes = new ClientRequestPool(() => new KeyWrite(parts))
+    const reads = new RecordReads(parts, availableFormat)
+    this.#writes = new ClientRequestPool(() => new KeyWrite(parts, reads))
   }
 
   queueOf(_op: WriteOperation['op'], { context }: WriteRequestOptions): string | undefined {

@@ -46,7 +46,7 @@ import { summarizeRecord, summarizeSet } from '../../engine/frames/write-summary
 import { ByteRange } from '../../engine/storage/byte-range.ts'
 import { encodeSet } from '../../engine/storage/portable-record.ts'
 import { RecordCursor } from '../../engine/storage/record-cursor.ts'
-import { hasApplied, type Mutation, MutationKinds, seenIn } from '../../model/versions/mutation.ts'
+import { contextOf, hasApplied, type Mutation, MutationKinds, seenIn } from '../../model/versions/mutation.ts'
 import { decodeMutation, encodeMutation, isFirstPassWith, mutationCodeAt } from '../../model/versions/mutation-codec.ts'
 import { compareStamps, type Stamp } from '../../model/versions/stamp.ts'
 import {
@@ -234,16 +234,11 @@ class Write implements WriteOwner {
     const openMs = closedMs + BucketLimits.stampAgeMsMax / 2
     const afterUs = Math.max(stamp.timeUs, seen?.lastBlindStamp?.timeUs ?? 0)
     const timeUs = Math.max(1000 * Math.floor(Math.max(clock.epochMs(), openMs)), afterUs + 1)
-    const vector = seen?.vector.map(({ actor, counter }) => ({
-      high: actors.highOf(actor),
-      low: actors.lowOf(actor),
-      counter,
-    }))
     const bytes = encodeMutation({
       ...mutation,
       // The last blind stamp and the closed timestamp come from peers, so they may be any number.
       stamp: { timeUs: Math.min(timeUs, Number.MAX_SAFE_INTEGER), id: stamp.id },
-      context: vector === undefined ? context : { vector, lastBlindStamp: seen?.lastBlindStamp, dot: undefined },
+      context: seen === undefined ? context : contextOf(seen, actors),
     })
     frame.resizeBody(bytes.length).u8.set(bytes, frame.bodyStart)
     if (decodeMutation(bytes) === undefined)

@@ -34,7 +34,13 @@ import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.
 import { ByteRange } from '../../engine/storage/byte-range.ts'
 import { decodeSet } from '../../engine/storage/portable-record.ts'
 import { type EditIdentity, noIdentity } from '../../model/versions/merging/edit.ts'
-import { decodeEdits, joinEdits, outcomeEnd } from '../../model/versions/merging/edit-codec.ts'
+import {
+  decodeEdits,
+  joinEdits,
+  outcomeEnd,
+  recordBytesInMutation,
+  recordInMutation,
+} from '../../model/versions/merging/edit-codec.ts'
 import { hasTooManyWrites } from '../../model/versions/merging/state-codec.ts'
 import { bareMutation } from '../../model/versions/mutation.ts'
 import { mutationBytes, writeMutation } from '../../model/versions/mutation-codec.ts'
@@ -53,6 +59,8 @@ class Request {
   readonly token: number
   readonly deadlineMs: number
   readonly editCount: number
+  /** A late write (../router/late-writes.ts) brings its own record, so it shares no bundle. */
+  readonly isLate: boolean
   /** Whether a replica may have received the write. If so, a timeout has an unknown outcome. */
   isSent = false
 
@@ -62,6 +70,7 @@ class Request {
     this.token = token
     this.deadlineMs = frame.deadlineMs(nowMs)
     this.editCount = frame.editCount
+    this.isLate = recordBytesInMutation(frame.u8, frame.bodyStart) > 0
   }
 
   /** Returns where its outcomes end, if they begin at `start` of a replica's response. */
@@ -103,6 +112,12 @@ class EditBundle implements WriteOwner {
   run(): void {
     this.#number = undefined
     this.#flags = 0
+    const [first] = this.queue.sent as [Request]
+    // A request that has timed out has released its frame.
+    if (first.isLate && first.handler !== undefined) {
+      this.write.holdBuffer(this.#assigned.createWith(0, recordInMutation(first.frame.u8, first.frame.bodyStart)))
+      return this.#send()
+    }
     this.write.read(this.write.deadlineMs, (found) => {
       if (!(found instanceof ResponseFrame)) return this.write.fail(found)
       // A degraded read may have missed acknowledged writes. So the client must learn of it, even
@@ -260,7 +275,7 @@ export class Edits implements Service, WriteServices {
     if (waiting.length === 0) return void this.#queues.delete(queue.name)
     let count = 1
     let { bytes, editCount } = waiting[0]!.frame
-    for (; count < waiting.length; count++) {
+    for (; count < waiting.length && !waiting[0]!.isLate && !waiting[count]!.isLate; count++) {
       bytes += waiting[count]!.frame.bytes
       editCount += waiting[count]!.editCount
       if (bytes > editBundleBytesMax || editCount > BucketLimits.combinedWritesMax) break

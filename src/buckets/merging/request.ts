@@ -4,9 +4,11 @@ import { messageOf, SunwiseError } from '../../base/errors.ts'
 import type { QuorumList } from '../../cluster/coordinator/quorum-list.ts'
 import type { FoundPage } from '../../cluster/found.ts'
 import { ReceiptUse } from '../../cluster/receipts.ts'
+import { clientGone } from '../../cluster/request-errors.ts'
 import { BucketLimits } from '../../config.ts'
 import { FrameKind } from '../../engine/frames/frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.ts'
+import { emptyRecord } from '../../engine/storage/portable-record.ts'
 import type { Clock } from '../../env.ts'
 import type {
   Callback,
@@ -19,13 +21,14 @@ import type {
 } from '../../model/requests.ts'
 import { encodeCounter } from '../../model/versions/counter.ts'
 import { digestText } from '../../model/versions/digest.ts'
-import type { Edit, EditRefusal, EditWrite } from '../../model/versions/merging/edit.ts'
-import { decodeOutcome, encodeEdit } from '../../model/versions/merging/edit-codec.ts'
-import { bareMutation } from '../../model/versions/mutation.ts'
+import { addsFields, type Edit, type EditRefusal, type EditWrite } from '../../model/versions/merging/edit.ts'
+import { decodeEdits, decodeOutcome, encodeEdit } from '../../model/versions/merging/edit-codec.ts'
+import { bareMutation, type Mutation } from '../../model/versions/mutation.ts'
 import { modifiedAtMsOf } from '../../model/versions/version-set.ts'
 import type { BucketRequests } from '../kind.ts'
-import { ClientRequest, ClientRequestPool, checkWriteLevel, type RouterParts } from '../router/client-request.ts'
+import { ClientRequestPool, checkWriteLevel, type RouterParts } from '../router/client-request.ts'
 import { KeyReads } from '../router/key-reads.ts'
+import { isWrittenAfter, LastingWrite, RecordReads } from '../router/late-writes.ts'
 import { noWriteOptions } from '../router/mutations.ts'
 import { digestETagOf } from '../router/record-view.ts'
 import type { RecordFormat } from '../router/response-builder.ts'
@@ -67,7 +70,7 @@ function tooLarge(isPut: boolean, { name, valueBytesMax }: ResolvedBucket): { me
   return { message, limit }
 }
 
-class KeyEdit extends ClientRequest<WriteResponse> {
+class KeyEdit extends LastingWrite {
   /** The names of the fields that are incremented. Undefined if the key is not a hash. */
   #counters: string[] | undefined = undefined
   #isRepeat = false
@@ -90,14 +93,32 @@ class KeyEdit extends ClientRequest<WriteResponse> {
       edit.type === 'hash'
         ? [...edit.fields].flatMap(([name, { amount }]) => (amount === undefined ? [] : name))
         : undefined
-    this.run(bucket, options, done)
+    this.runWrite(bucket, key, options, write.timeUs, done)
   }
 
-  protected override begin(): void {
+  protected submit(): void {
     this.parts.writeQueues.submit(this.frame, this, editCombiner)
   }
 
-  onResult(result: ResponseFrame | SunwiseError): void {
+  /**
+   * The replica stamps an edit above the record that comes with it (apply.ts). So if the key has a
+   * later write, the edit claims to have read nothing. It then keeps its stamp, and removes only
+   * what is older.
+   */
+  protected submitLate({ operand }: Mutation, stampUs: number): void {
+    const write = { ...decodeEdits(operand)!.writes[0]!, timeUs: stampUs }
+    this.readRecord(({ set, portable }) => {
+      const isOvertaken = isWrittenAfter(set, stampUs)
+      const undoesDelete = addsFields(write.edit) && mergedVersions(set, this.parts.clock.epochMs())?.length === 0
+      // A RENAME would move the later write away.
+      if (isOvertaken && (undoesDelete || write.edit.claim?.step === 'take'))
+        return this.deliver(clientGone(), undefined)
+      const record = isOvertaken ? emptyRecord : portable
+      this.submitInstead(bareMutation('edit', encodeEdit(write, this.bucket.valueBytesMax, record)))
+    })
+  }
+
+  protected onWritten(result: ResponseFrame | SunwiseError): void {
     if (!(result instanceof ResponseFrame)) {
       const { code, outcome } = result
       const error = code === 'VERSION_SET_TOO_LARGE' ? new SunwiseError(code, recordTooLarge, { outcome }) : result
@@ -112,6 +133,7 @@ class KeyEdit extends ClientRequest<WriteResponse> {
     // lack this edit. So the outcome is unknown.
     if (outcome.isPartial && isHedged) return this.deliver(new SunwiseError('TIMEOUT', unevenHedge), undefined)
     const { existed, exists, digest, totals, state } = outcome
+    if (this.needsStamp) this.noteStamp(outcome.modifiedAtMs)
     const siblings = exists ? 1 : 0
     const confirmation = responses.confirmationOf(result, sharedReplicaMap.at(this.frame.partition))
     const ofWrite = confirmation.receiptFor(ReceiptUse.write, siblings)
@@ -200,7 +222,8 @@ export class MergingRequests extends KeyReads implements BucketRequests {
 
   constructor(parts: RouterParts) {
     super(parts, formatOf(parts.clock))
-    this.#edits = new ClientRequestPool(() => new KeyEdit(parts))
+    const reads = new RecordReads(parts, this.format)
+    this.#edits = new ClientRequestPool(() => new KeyEdit(parts, reads))
   }
 
   queueOf(): string {

@@ -294,7 +294,8 @@ export class WriteQueues {
   }
 
   #drop(write: Waiting): void {
-    this.#respond(write, write.handler.signal?.aborted === true ? clientGone() : tooLate())
+    const { signal } = write.handler
+    this.#respond(write, signal?.aborted === true || signal?.lateStamps?.isClosed === true ? clientGone() : tooLate())
   }
 
   #respond(write: Waiting, result: ResponseFrame | SunwiseError): void {

@@ -23,6 +23,7 @@ import { incremented } from './counter.ts'
 import type { ActorIndexer } from './dot-set.ts'
 import type { Stamp } from './stamp.ts'
 import {
+  type ActorTable,
   add,
   addDedupId,
   hasDedupId,
@@ -207,6 +208,16 @@ function withId(set: VersionSet, { stamp, needsDedupId }: Mutation): VersionSet 
   // A retry must not extend the life of the dedup id, or a client could keep the id stored forever.
   if (stamp === undefined || !needsDedupId || hasDedupId(set, stamp.id)) return set
   return addDedupId(set, stamp)
+}
+
+/** Returns the context that covers all of `seen`. It is the inverse of `seenIn`. */
+export function contextOf({ vector, lastBlindStamp }: Seen, actors: ActorTable): Context {
+  const entries = vector.map(({ actor, counter }) => ({
+    high: actors.highOf(actor),
+    low: actors.lowOf(actor),
+    counter,
+  }))
+  return { vector: entries, lastBlindStamp, dot: undefined }
 }
 
 /** Returns a context with actors by their indices. Undefined if the actor table is full. */

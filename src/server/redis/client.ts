@@ -55,14 +55,16 @@ export type RedisClient = ScheduledConnection & {
   >
   /** Aborts when the running commands must stop. EXEC may replace it (exec-signal.ts). */
   signal: ClientSignal
-  /** Whether the client has gone, and whether it has closed its side, after which it may still read. */
-  readonly isGone: boolean
+  /** Whether the client has closed its side. It may still read, unless the connection `isLost`. */
   readonly hasEnded: boolean
+  readonly isLost: boolean
+  /** Whether the connection has ended, and its remaining commands are dropped (close-signal.ts). */
+  readonly isGone: boolean
   /** Calls `act` at once, or when the thread has read all that arrived during its pause. */
   whenCaughtUp(act: () => void): void
   /** Describes the running command for the slow log and the samples of the load. */
   readonly recorded: { list: RecordedList | undefined; refusedCalls: Set<CommandCall> | undefined }
-  /** Aborts when the socket has closed. */
+  /** Aborts when the connection has ended. */
   readonly closed: AbortSignal
   readonly bodyMemory: BodyMemory
   /**

@@ -14,7 +14,7 @@ export const abandoned = new Refusal('ERR the connection is closed')
 
 /** Returns whether a command has failed because its client had gone, or would have needed that client's retry. */
 export const wasDropped = (client: RedisClient, reply: Reply): boolean =>
-  reply === abandoned || (reply instanceof StoreRefusal && isDropError(reply.error, client.isGone))
+  reply === abandoned || (reply instanceof StoreRefusal && isDropError(reply.error, client.isGone || client.isLost))
 
 /** Counts a dropped command, unless it only reads, or its user could not have run it. */
 export function countDroppedWrite(client: RedisClient, command: Command, database = client.database, count = 1): void {

@@ -1,10 +1,10 @@
 /**
  * Lets an EXEC that runs command by command outlive its client.
  *
- * Some applications close their connection right after they have sent EXEC. Redis applies the whole
- * transaction then, and half of one would do more harm than a late write. So in a strong bucket,
- * this signal replaces that of the connection. It reports the disconnect only beyond the time limit,
- * after a pause of the thread, or once the node has stopped serving.
+ * A connection ends a few seconds after its client has gone (close-signal.ts), or at once if the
+ * node closes it. But half of a transaction would do more harm than a late write. So in a strong
+ * bucket, this signal replaces that of the connection. It reports the disconnect only beyond the
+ * time limit of EXEC, after a pause of the thread, or once the node has stopped serving.
  */
 import { RedisLimits } from '../../config.ts'
 import type { ClientSignal } from '../../model/requests.ts'

@@ -74,18 +74,6 @@ test('Redis connection: a client that closes its side still gets its replies', a
   await within('the connection closes', client.closed)
 })
 
-test('Redis connection: waiting writes of a client that has gone never start', async () => {
-  await using harness = await RedisHarness.start()
-  const client = await harness.connect()
-  harness.held = []
-  client.write('SET {a}1 x\r\nSET {a}2 x\r\n')
-  await until('the first write starts', () => harness.writes === 1)
-  client.socket.resetAndDestroy()
-  await until('the server notices', () => harness.listener.connectionCount === 0)
-  harness.held.pop()!()
-  assert.equal(harness.writes, 1)
-})
-
 test('Redis connection: after a pause, only writes of clients that are still connected are applied', async () => {
   await using harness = await RedisHarness.start()
   using gone = await harness.connect()

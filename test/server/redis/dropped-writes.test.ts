@@ -1,12 +1,21 @@
 /** What happens to the commands of a client that closes its connection without waiting for replies. */
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
+import { once } from 'node:events'
+import { connect, type Socket } from 'node:net'
+import { mock, test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
+import { connect as connectSecurely } from 'node:tls'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { pauseMsMin } from '../../../src/base/pause-monitor.ts'
-import { RedisLimits } from '../../../src/config.ts'
-import { commandText, type RespClient } from '../../support/redis.ts'
-import { until } from '../../support/wait.ts'
+import { Limits, RedisLimits } from '../../../src/config.ts'
+import type { VerifyCallback } from '../../../src/server/auth/authenticator.ts'
+import { Caller } from '../../../src/server/auth/caller.ts'
+import { RedisServerConnection } from '../../../src/server/redis/connection.ts'
+import type { ServerCertificate } from '../../../src/server/tls-acceptor.ts'
+import { createCertificate, pemOf } from '../../support/certificates.ts'
+import { commandText, RespClient } from '../../support/redis.ts'
+import { temporaryDirectory } from '../../support/temporary-directory.ts'
+import { until, within } from '../../support/wait.ts'
 import { refusalsIn } from '../counted-refusals.ts'
 import { numbered } from './commands/fixture.ts'
 import { RedisHarness } from './redis-harness.ts'
@@ -14,9 +23,22 @@ import { RedisHarness } from './redis-harness.ts'
 const textOf = (lines: readonly string[]): string => lines.map((line) => commandText(line.split(' '))).join('')
 const increments = (count: number): string[] => numbered('HINCRBY k', count).map((start) => `${start} f 1`)
 
+/** Starts a server that sees no pause until `pause` is called, neither by a busy machine nor by its `offsetMs`. */
+async function start(certificate?: ServerCertificate): Promise<RedisHarness> {
+  const harness = new RedisHarness()
+  harness.pauses.pausedMs = () => 0
+  harness.port = (await harness.listener.listen({ host: '127.0.0.1', port: 0, certificate })).port
+  return harness
+}
+
+function pause({ pauses }: RedisHarness): void {
+  const sumMs = pauses.pausedMs(0) + 2 * pauseMsMin
+  pauses.pausedMs = () => sumMs
+}
+
 /** Starts a server that holds its writes back, and sends commands until the first write has arrived. */
 async function begin(lines: readonly string[], prepare?: (harness: RedisHarness) => void) {
-  const harness = await RedisHarness.start()
+  const harness = await start()
   harness.bucket.nonAtomicMulti = true
   Object.assign(harness.bucket, { name: 'strong' })
   prepare?.(harness)
@@ -27,28 +49,184 @@ async function begin(lines: readonly string[], prepare?: (harness: RedisHarness)
   return { harness, client, refusals: refusalsIn(harness.counterMemory) }
 }
 
-async function reset(harness: RedisHarness, client: RespClient): Promise<void> {
-  client.socket.resetAndDestroy()
-  await until('the server notices', () => harness.listener.connectionCount === 0)
+/** Runs `act`, and waits until a connection of the server has handled the event that it causes. */
+async function noticed(handler: 'onEnd' | 'onError', act: () => void): Promise<void> {
+  const spied = mock.method(RedisServerConnection.prototype as unknown as Record<typeof handler, () => void>, handler)
+  act()
+  await until('the server notices', () => spied.mock.callCount() > 0).finally(() => spied.mock.restore())
 }
+
+const reset = (socket: Socket): Promise<void> => noticed('onError', () => socket.resetAndDestroy())
+
+/** Resets a connection, and then pauses the server, which therefore drops the commands. */
+async function abandon(harness: RedisHarness, client: RespClient): Promise<void> {
+  await reset(client.socket)
+  pause(harness)
+}
+
+const tagged = (count: number): string[] => numbered('SET {t}', count).map((start) => `${start} v`)
 
 async function release(harness: RedisHarness, error?: SunwiseError): Promise<void> {
   const held = harness.held!
   harness.held = undefined
   for (const run of held) run(error)
-  const { requests, bodies, buffers } = harness.admission
+  const { requests, bodies, buffers, connections } = harness.admission
   await until(
     'all work has ended',
-    () => harness.listener.lastingRequests + requests.used + bodies.used + buffers.used === 0,
+    () =>
+      harness.listener.lastingRequests +
+        harness.listener.connectionCount +
+        requests.used +
+        bodies.used +
+        buffers.used +
+        connections.used ===
+      0,
   )
   await setImmediate()
 }
+
+const closes: Record<string, (socket: Socket) => Promise<void>> = {
+  'a reset': reset,
+  'a full close': (socket) => noticed('onEnd', () => socket.destroy()),
+  'a half-close': (socket) => noticed('onEnd', () => socket.end()),
+}
+
+for (const [name, close] of Object.entries(closes)) {
+  test(`Closed connection: after ${name}, all complete commands run in their order`, async () => {
+    const rest = ['GET {t}0', 'MULTI', 'INCR n', 'INCR n', 'EXEC', 'MSET a 1 b 2', 'SELECT 1', 'SET n last']
+    const { harness, client, refusals } = await begin([...tagged(300), ...rest, 'MULTI', 'SET unfinished 1'])
+    await using _ = harness
+    await close(client.socket)
+    await release(harness)
+    assert.deepEqual([...harness.contents.keys()], [...numbered('{t}', 300), 'n', 'a', 'b'])
+    assert.equal(Buffer.from(harness.contents.get('n')!.value).toString(), 'last')
+    assert.deepEqual(refusals(), {})
+  })
+
+  test(`Closed connection: after ${name} and a pause, the rest is dropped and counted`, async () => {
+    const { harness, client, refusals } = await begin(tagged(300))
+    await using _ = harness
+    await close(client.socket)
+    pause(harness)
+    await release(harness)
+    assert.deepEqual([harness.contents.size, refusals()], [1, { 'dropped SET strong': 299 }])
+  })
+}
+
+test('Closed connection: commands behind AUTH run if the login succeeds after the close, and only then', async () => {
+  for (const isValid of [true, false]) {
+    await using harness = await start()
+    let verified: VerifyCallback | undefined
+    const verify = (_secret: unknown, _address: unknown, done: VerifyCallback): void => {
+      verified = done
+    }
+    Object.assign(harness.authenticator, { anonymous: undefined, verify })
+    const client = await harness.connect()
+    harness.held = []
+    client.write(textOf(['AUTH ada secret', ...tagged(300)]))
+    await until('the login starts', () => verified !== undefined)
+    await reset(client.socket)
+    if (isValid) verified!(undefined, new Caller({ name: 'ada', role: 'write', buckets: undefined }))
+    else verified!(new SunwiseError('UNAUTHENTICATED', 'No'), undefined)
+    await release(harness)
+    assert.deepEqual([harness.contents.size, harness.admission.unauthenticated.count], [isValid ? 300 : 0, 0])
+  }
+})
+
+test('Closed connection: a reset during a pause drops the commands that were read before it', async () => {
+  const { harness, client, refusals } = await begin(tagged(300))
+  await using _ = harness
+  await noticed('onError', () => {
+    client.socket.resetAndDestroy()
+    pause(harness)
+  })
+  await release(harness)
+  assert.deepEqual([harness.contents.size, refusals()], [1, { 'dropped SET strong': 299 }])
+})
+
+test('Closed connection: nothing runs behind QUIT', async () => {
+  const { harness, client, refusals } = await begin([...tagged(3), 'QUIT', 'SET after 1'])
+  await using _ = harness
+  await reset(client.socket)
+  await release(harness)
+  assert.deepEqual([[...harness.contents.keys()], refusals()], [numbered('{t}', 3), {}])
+})
+
+test('Closed connection: commands continue after a reset under TLS (slow)', async () => {
+  const { ca, ...pem } = pemOf(await createCertificate(temporaryDirectory(), 'node'))
+  await using harness = await start({ ...pem, hostNames: [] })
+  const socket = connect(harness.port, '127.0.0.1')
+  using client = new RespClient(connectSecurely({ socket, host: '127.0.0.1', ca }))
+  await once(client.socket, 'secureConnect')
+  harness.held = []
+  client.write(textOf(tagged(300)))
+  await until('the first write starts', () => harness.writes > 0)
+  await reset(socket)
+  await release(harness)
+  assert.equal(harness.contents.size, 300)
+})
+
+test('Closed connection: the time limit ends it, also while the store does not respond (slow)', async () => {
+  const { harness, client, refusals } = await begin(tagged(300))
+  await using _ = harness
+  await reset(client.socket)
+  const { connections, buffers } = harness.admission
+  assert.ok(connections.used === 1 && buffers.used > 0, 'The connection stays in the budgets')
+  harness.offsetMs += Limits.timeoutMsDefault
+  await until('the connection is released', () => harness.listener.connectionCount + connections.used === 0)
+  await release(harness)
+  assert.deepEqual([harness.contents.size, refusals()], [1, { 'dropped SET strong': 299 }])
+})
+
+test('Closed connection: the time limit counts from the close, although only a reply shows it', async () => {
+  const { harness, client, refusals } = await begin(tagged(300))
+  await using _ = harness
+  await noticed('onEnd', () => client.close())
+  harness.offsetMs += Limits.timeoutMsDefault
+  let timer: NodeJS.Timeout | undefined
+  await noticed('onError', () => {
+    timer = setInterval(() => harness.held!.shift()?.(), 1)
+  }).finally(() => clearInterval(timer))
+  await release(harness)
+  assert.ok(harness.contents.size < 50, `${harness.contents.size} writes`)
+  assert.deepEqual(refusals(), { 'dropped SET strong': 300 - harness.contents.size })
+})
+
+test('Closed connection: a client that still reads outlasts the time limit, and a short pause', async () => {
+  const { harness, client, refusals } = await begin(tagged(10))
+  await using _ = harness
+  await noticed('onEnd', () => client.socket.end())
+  for (let count = 0; count < 10; count++) {
+    await until('the next write starts', () => harness.held!.length > 0)
+    harness.offsetMs += Limits.timeoutMsDefault / 2
+    if (count === 5) pause(harness)
+    harness.held!.pop()!()
+    assert.equal(await client.next(), 'OK')
+  }
+  await within('the connection closes', client.closed)
+  assert.deepEqual(refusals(), {})
+})
+
+test('Closed connection: a node that stops runs its commands first, but only within the grace period', async () => {
+  for (const [graceMs, keys] of [
+    [10_000, 300],
+    [0, 0],
+  ] as const) {
+    const { harness, client } = await begin(tagged(300))
+    await reset(client.socket)
+    const keysAtStop = harness.listener.drain(graceMs).then(() => harness.contents.size)
+    await until('the port is closed', () => !harness.listener.isListening)
+    if (graceMs === 0) await keysAtStop
+    await release(harness)
+    assert.deepEqual([await keysAtStop, harness.contents.size], [keys, Math.max(1, keys)])
+  }
+})
 
 test('Closed connection: in a strong bucket, an EXEC that has begun is finished in its order', async () => {
   const { harness, client, refusals } = await begin(['MULTI', ...increments(50), 'SUBSCRIBE c', 'MSET a 1 b 2', 'EXEC'])
   await using _ = harness
   const { used } = harness.admission.bodies
-  await reset(harness, client)
+  await reset(client.socket)
   assert.ok(used > 0)
   assert.equal(harness.admission.bodies.used, used, 'The commands stay in the budget')
   await release(harness)
@@ -56,33 +234,27 @@ test('Closed connection: in a strong bucket, an EXEC that has begun is finished 
   assert.deepEqual(refusals(), {})
 })
 
-test('Closed connection: an EXEC drops only the writes to other kinds of buckets', async () => {
+test('Closed connection: after a pause, an EXEC that has begun drops its writes to every kind of bucket', async () => {
   const lines = ['MULTI', 'SET a 1', 'SELECT 1', 'SET b 1', 'GET b', 'SELECT 0', 'SET c 1', 'EXEC']
   const { harness, client, refusals } = await begin(lines, (harness) => {
     const available = { ...harness.bucket, consistency: 'available' }
     harness.findBucket = (name) => (name === 'db1' ? available : harness.bucket) as typeof harness.bucket
   })
   await using _ = harness
-  await reset(harness, client)
+  await abandon(harness, client)
   await release(harness)
-  assert.deepEqual([...harness.contents.keys()], ['a', 'c'])
-  assert.deepEqual(refusals(), { 'dropped SET db1': 1 })
+  assert.deepEqual([...harness.contents.keys()], ['a'])
+  assert.deepEqual(refusals(), { 'dropped SET db1': 1, 'dropped SET strong': 1 })
 })
 
 test('Closed connection: the rest of an EXEC is dropped after a pause, and beyond its time limit', async () => {
-  const pause = (harness: RedisHarness): void => {
-    harness.offsetMs += 2 * pauseMsMin
-  }
   const wait = (harness: RedisHarness): void => {
-    for (let ms = 0; ms <= RedisLimits.execMsMax; ms += pauseMsMin / 4) {
-      harness.offsetMs += pauseMsMin / 4
-      harness.pauses.tick()
-    }
+    harness.offsetMs += RedisLimits.execMsMax
   }
   for (const pass of [pause, wait]) {
     const { harness, client, refusals } = await begin(['MULTI', ...increments(10), 'GET a', 'EXEC'])
     await using _ = harness
-    await reset(harness, client)
+    await reset(client.socket)
     pass(harness)
     await release(harness)
     assert.deepEqual([...harness.contents.keys()], ['k0'])
@@ -92,7 +264,7 @@ test('Closed connection: the rest of an EXEC is dropped after a pause, and beyon
 
 test('Closed connection: a node that stops waits for an EXEC that has begun', async () => {
   const { harness, client } = await begin(['MULTI', ...increments(10), 'EXEC'])
-  await reset(harness, client)
+  await reset(client.socket)
   const keysAtStop = harness.listener.drain(10_000).then(() => harness.contents.size)
   await until('the port is closed', () => !harness.listener.isListening)
   await release(harness)
@@ -104,7 +276,7 @@ test('Closed connection: each waiting or unparsed write counts once, and no read
   const rest = ['NOSUCH a', 'MULTI', 'INCR a', 'INCR b', 'EXEC', 'SELECT 2', 'DEL a', 'MULTI', 'INCR c']
   const { harness, client, refusals } = await begin([...writes, ...rest])
   await using _ = harness
-  await reset(harness, client)
+  await abandon(harness, client)
   await release(harness)
   assert.deepEqual(refusals(), { 'dropped SET strong': 599, 'dropped INCR strong': 2, 'dropped DEL db2': 1 })
 })
@@ -116,7 +288,7 @@ test('Closed connection: the writes of a transaction count only if its EXEC was 
   ] as const) {
     const { harness, client, refusals } = await begin(['SET first 1', ...rest])
     await using _ = harness
-    await reset(harness, client)
+    await abandon(harness, client)
     await release(harness)
     assert.deepEqual(refusals(), expected)
   }
@@ -131,21 +303,22 @@ test('Closed connection: writes that the store aborts count, as does the rest of
   ] as const) {
     const { harness, client, refusals } = await begin(lines)
     await using _ = harness
-    await reset(harness, client)
+    await abandon(harness, client)
     await release(harness, error)
     assert.deepEqual(refusals(), expected)
   }
 })
 
 test('Closed connection: nothing counts after all replies, or before a login', async () => {
-  await using harness = await RedisHarness.start()
+  await using harness = await start()
   const client = await harness.connect()
   await client.call('SET', 'a', 1)
-  await reset(harness, client)
+  await reset(client.socket)
   harness.authenticator.anonymous = undefined
   const stranger = await harness.connect()
   stranger.write('SET a 1\r\n'.repeat(1000))
   await stranger.next()
-  await reset(harness, stranger)
+  stranger.close()
+  await until('the server notices', () => harness.listener.connectionCount === 0)
   assert.deepEqual(refusalsIn(harness.counterMemory)(), {})
 })

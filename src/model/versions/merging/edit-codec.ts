@@ -37,14 +37,14 @@ import { VarintReader, VarintWriter } from './varint.ts'
 
 const Flag = { clears: 1, setsExpiry: 2, needsSafeTotals: 4, isRepeat: 8, ifAbsent: 16, claim: 32 } as const
 const FieldFlag = { removes: 1, value: 2, amount: 4, isJson: 8 } as const
-/** Where the writes begin in an operand of `encodeEdit`. */
-const editsStart = 11
+/** Where the record begins in an operand of `encodeEdit`, after its size. The writes follow it. */
+const recordStart = 11
 const writerBytesKept = 64 * 1024
 const writer = new VarintWriter()
 
 export type EditOperand = BundledEdits & {
   readonly valueBytesMax: number
-  /** What the coordinator has read of the key. Empty on a single node. */
+  /** What the coordinator has read of the key. Empty on a single node, except for a late write. */
   readonly record: Uint8Array
 }
 
@@ -61,10 +61,10 @@ function beginOperand(valueBytesMax: number, receiver: EditIdentity, record: Uin
   writer.bytes(record)
 }
 
-/** Returns the operand for one write without a record. It is valid until the next call in this file. */
-export function encodeEdit(write: EditWrite, valueBytesMax: number): Uint8Array {
+/** Returns the operand for one write. It is valid until the next call in this file. */
+export function encodeEdit(write: EditWrite, valueBytesMax: number, record: Uint8Array = noBytes): Uint8Array {
   const { type, clears, fields, contentType, expiresAtMs, setsExpiry, needsSafeTotals, ifAbsent, claim } = write.edit
-  beginOperand(valueBytesMax, noIdentity, noBytes)
+  beginOperand(valueBytesMax, noIdentity, record)
   writeIdentity(write)
   writer.uint(write.timeUs)
   writer.uint(write.firstMs)
@@ -237,7 +237,16 @@ export function decodeOutcome(
 /** Returns a view of the writes in the mutation at `at`, whose operand is from `encodeEdit`. */
 export function editsInMutation(u8: Uint8Array, at: number): Uint8Array {
   const start = operandStartOf(u8, at)
-  return u8.subarray(start + editsStart, start + operandBytesOf(u8, at))
+  return u8.subarray(start + recordStart + recordBytesInMutation(u8, at), start + operandBytesOf(u8, at))
 }
+
+/** Like `editsInMutation`, for the record. */
+export function recordInMutation(u8: Uint8Array, at: number): Uint8Array {
+  const start = operandStartOf(u8, at) + recordStart
+  return u8.subarray(start, start + recordBytesInMutation(u8, at))
+}
+
+export const recordBytesInMutation = (u8: Uint8Array, at: number): number =>
+  u32At(u8, operandStartOf(u8, at) + recordStart - 4)
 
 export const valueBytesMaxInMutation = (u8: Uint8Array, at: number): number => u32At(u8, operandStartOf(u8, at))

@@ -282,10 +282,10 @@ async function runInOrder(
   const run = (call: CommandCall): Reply | Promise<Reply> => {
     client.signal = isInStrongBucket(client, call) ? lasting : signal
     // Without a client, a read has no use, and a subscription would never end.
-    const isUseless = client.isGone && !mayWrite(call.command)
+    const isUseless = (client.isGone || client.isLost) && !mayWrite(call.command)
     if ((client.signal.aborted || isUseless) && call.command.name !== 'select') return abandoned
     if (lasting.isLate) return tooLate
-    if (bytes > RedisLimits.replyBytesMax && !client.isGone) return replyTooLarge
+    if (bytes > RedisLimits.replyBytesMax && !client.isGone && !client.isLost) return replyTooLarge
     return new Promise((resolve) => serve(client, call, resolve))
   }
   listener.lastingRequests++
@@ -298,7 +298,7 @@ async function runInOrder(
       if (call.command.name === 'select') database = databaseOf(call.args[1]!)
       if (reply === tooLate || wasDropped(client, reply)) countDroppedWrite(client, call.command, database)
       else if (isCounted(reply)) countRefusedPart(client, call, reply)
-      if (client.isGone) replies.length = 0
+      if (client.isGone || client.isLost) replies.length = 0
       bytes += replyBytes(reply)
       replies.push(mayWrite(call.command) ? reply : replyOfRead(reply))
     }
