@@ -37,6 +37,21 @@ test('Rate limits: express-rate-limit (nightly)', { skip }, async (t) => {
       await limiters[1]!.resetKey('127.0.0.1')
       assert.equal((await new Browser(origins[0]!).request('/200')).status, 200)
     },
+    'limiters with different settings count apart, also on one request': async (store, t) => {
+      const errors = t.mock.method(console, 'error')
+      const limiterOf = (settings: object) => rateLimit({ ...settings, store: expressRateLimitStore(store) })
+      const app = express()
+        .use(limiterOf({ limit: 100, windowMs: 1_000 }))
+        .use('/login', limiterOf({ limit: 2, windowMs }))
+        .use('/reset', limiterOf({ limit: 2, windowMs, message: 'Too many resets' }))
+        .use((_request, response) => response.end())
+      const browser = new Browser(await serve(t, createServer(app)))
+      const statuses = []
+      for (const path of ['/api', '/login', '/login', '/login', '/reset', '/api'])
+        statuses.push((await browser.request(path)).status)
+      assert.deepEqual(statuses, [200, 200, 200, 429, 200, 200])
+      assert.equal(errors.mock.callCount(), 0)
+    },
     'a window ends, although refused requests go on': async (store, t) => {
       const limiter = rateLimit({ limit: 1, windowMs: 300, store: expressRateLimitStore(store) })
       const browser = new Browser(await serve(t, appOf(limiter)))
@@ -109,12 +124,18 @@ test('Rate limits: @fastify/rate-limit (nightly)', { skip }, async (t) => {
       for (const url of ['/', '/a', '/b', '/c', '/', '/a', '/d']) statuses.push((await app.inject(url)).statusCode)
       assert.deepEqual(statuses, [200, 200, 200, 200, 429, 429, 429])
     },
+    'plugins with different settings count apart': async (store) => {
+      const [api, login] = [await appOf(store, { max: 100 }), await appOf(store, { max: 1 })]
+      const statuses = []
+      for (const app of [api, login, login, api]) statuses.push((await app.inject('/')).statusCode)
+      assert.deepEqual(statuses, [200, 200, 429, 200])
+    },
     'refused requests extend the window if the plugin says so': async (store) => {
       const waits = async (remoteAddress: string, settings: RateLimitPluginOptions): Promise<number> => {
         const app = await appOf(store, { max: 1, ...settings })
         await app.inject({ url: '/', remoteAddress })
-        const key = `rate-limit:global:${remoteAddress}`
-        await store.bucket('strong').touch(key, 60_000)
+        const counters = await Array.fromAsync(store.bucket('strong').list())
+        await store.bucket('strong').touch(counters.find(({ key }) => key.endsWith(remoteAddress))!.key, 60_000)
         await app.inject({ url: '/', remoteAddress })
         return Math.round(Number((await app.inject({ url: '/', remoteAddress })).headers['retry-after']) / 60)
       }

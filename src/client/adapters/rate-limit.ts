@@ -10,12 +10,16 @@
  * count is exact in a strong bucket. In a merging one, it lacks the requests that other sites have
  * not reported yet.
  *
+ * A limiter has no name that is the same in every process, so its keys have a hash of its settings.
+ *
  * @module sunwise/rate-limit
  */
 
+import { createHash } from 'node:crypto'
+import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { Store } from '../api/store.ts'
-import { type AdapterOptions, clampTtl, type KeySpace, keySpaceOf, serverErrorOf } from './key-space.ts'
+import { type AdapterOptions, clampTtl, KeySpace, keySpaceOf, serverErrorOf } from './key-space.ts'
 
 export type { AdapterOptions }
 
@@ -49,26 +53,65 @@ async function refund(keys: KeySpace, key: string): Promise<Count | undefined> {
   return { total: Math.max(0, after.total), expiresAtMs: after.expiresAtMs }
 }
 
-/** Returns a store for one limiter. Give each limiter of an application its own `prefix`. */
+/**
+ * Returns a hash of the named settings, in which a function counts by its source. The names leave
+ * out what may differ between the processes of one application, such as a logger.
+ */
+function hashOf(settings: object, names: readonly string[]): string {
+  const textOf = (_name: string, value: unknown): unknown =>
+    typeof value === 'function' || value instanceof RegExp ? String(value).replace(/\s+/g, '') : value
+  const values = names.map((name): unknown => Reflect.get(settings, name))
+  return createHash('sha256').update(JSON.stringify(values, textOf)).digest('hex').slice(0, 12)
+}
+
+const expressSettings = [
+  ...['windowMs', 'limit', 'keyGenerator', 'ipv6Subnet', 'identifier', 'requestPropertyName'],
+  ...['skip', 'skipFailedRequests', 'skipSuccessfulRequests', 'requestWasSuccessful'],
+  ...['message', 'statusCode', 'handler'],
+]
+
+/**
+ * Returns a store for one limiter. Limiters share their counts if they have the same settings, or
+ * if you give them the same `prefix`.
+ */
 export function expressRateLimitStore(store: Store, options: AdapterOptions = {}) {
-  const keys = keySpaceOf(store, options, defaults)
+  const all = keySpaceOf(store, options, defaults)
+  let keys = all
   let windowMs = 60_000
+  const limiters = new Set<string>()
   const infoOf = ({ total, expiresAtMs }: Count) => ({
     totalHits: total,
     resetTime: expiresAtMs === undefined ? undefined : new Date(expiresAtMs),
   })
+  /** express-rate-limit only logs an error of `init`, and would then let requests pass. */
+  function checkUnshared(): void {
+    if (limiters.size <= 1) return
+    const message = 'Limiters with different settings use one store; call expressRateLimitStore() for each limiter'
+    throw new SunwiseError('BAD_CONFIG', message)
+  }
   return {
-    prefix: keys.prefix,
+    get prefix(): string {
+      return keys.prefix
+    },
     localKeys: false,
     init(limiter: { readonly windowMs: number }): void {
       windowMs = limiter.windowMs
+      if (options.prefix === undefined)
+        keys = new KeySpace(all.bucket, `${all.prefix}${hashOf(limiter, expressSettings)}:`, all.limits)
+      limiters.add(`${keys.prefix} ${windowMs}`)
+      checkUnshared()
     },
     async get(key: string) {
       const counted = await read(keys, key)
       return counted && infoOf(counted)
     },
     async increment(key: string) {
-      return infoOf(await count(keys, key, windowMs).catch((error) => Promise.reject(serverErrorOf(error))))
+      try {
+        checkUnshared()
+        return infoOf(await count(keys, key, windowMs))
+      } catch (error) {
+        throw serverErrorOf(error)
+      }
     },
     async decrement(key: string): Promise<void> {
       await refund(keys, key)
@@ -87,9 +130,11 @@ type FastifySettings = {
   readonly continueExceeding?: boolean
   readonly exponentialBackoff?: boolean
   readonly groupId?: string
-  readonly max?: unknown
-  readonly timeWindow?: unknown
-  readonly routeInfo?: { readonly method?: string | readonly string[]; readonly url?: string }
+  readonly routeInfo?: {
+    readonly method?: string | readonly string[]
+    readonly url?: string
+    readonly constraints?: object
+  }
 }
 
 type FastifyCallback = (error: Error | null, result?: { current: number; ttl: number }) => void
@@ -102,7 +147,7 @@ export interface FastifyRateLimitStore {
   child(settings: object): FastifyRateLimitStore
 }
 
-/** Returns the class that the option `store` expects. Routes with their own limit count separately. */
+/** Returns the class that the option `store` expects. Limiters with different routes or settings count apart. */
 export function fastifyRateLimitStore(
   store: Store,
   options: AdapterOptions = {},
@@ -151,12 +196,22 @@ export function fastifyRateLimitStore(
   }
 }
 
+const fastifySettings = [
+  ...['timeWindow', 'max', 'keyGenerator', 'ipv6Subnet', 'hook'],
+  ...['continueExceeding', 'exponentialBackoff', 'ban', 'errorResponseBuilder'],
+]
+
 /** Returns a name for a limiter that is the same in every process. */
-function scopeOf({ routeInfo, groupId, max, timeWindow }: FastifySettings): string {
-  if (routeInfo === undefined) return 'global'
-  if (routeInfo.url !== undefined) return groupId ? `group ${groupId}` : `${routeInfo.method} ${routeInfo.url}`
+function scopeOf(settings: FastifySettings): string {
+  const { routeInfo, groupId } = settings
+  if (routeInfo === undefined) return `global ${hashOf(settings, fastifySettings)}`
   // `fastify.rateLimit(options)` and `createRateLimit(options)` have no route.
-  return [groupId, max, timeWindow].map((part) => (typeof part === 'function' ? '' : part)).join('/')
+  if (routeInfo.url === undefined)
+    return `custom ${hashOf(settings, groupId ? ['groupId', 'timeWindow', 'max'] : fastifySettings)}`
+  // A counter has one window, so even the routes of a group share it only if their windows are equal.
+  if (groupId) return `group ${groupId} ${hashOf(settings, ['timeWindow'])}`
+  const route = { ...settings, constraints: routeInfo.constraints }
+  return `${routeInfo.method} ${routeInfo.url} ${hashOf(route, [...fastifySettings, 'constraints'])}`
 }
 
 function respond(work: Promise<Count | undefined>, callback: FastifyCallback): void {
