@@ -55,6 +55,50 @@ test('Keyv: versions 5 and 6 (nightly)', { skip }, async (t) => {
       const left = await Array.fromAsync(store.list(), ({ key }) => key)
       assert.deepEqual(left.sort(), ['keyv:a%3Ab:key', 'mine'])
     },
+    'a second namespace on one adapter is refused, and the first stays intact': async (store) => {
+      const versions = [Keyv5, Keyv6] as unknown as (typeof Keyv5)[]
+      for (const First of versions) {
+        for (const Second of versions) {
+          const adapter = keyvAdapter(store)
+          const users = new First({ store: adapter, namespace: 'users' })
+          assert.throws(() => new Second({ store: adapter, namespace: 'cache' }), { code: 'BAD_CONFIG' })
+          await users.set('ada', 1)
+          assert.equal(await new First({ store: keyvAdapter(store), namespace: 'users' }).get('ada'), 1)
+        }
+      }
+    },
+    'a Keyv 5 that gets an adapter in use has its own keys, and cannot clear': async (store, t) => {
+      t.mock.method(process, 'emitWarning', () => {})
+      const adapter = keyvAdapter(store)
+      const users = new Keyv5(adapter, { namespace: 'users' })
+      await users.set('ada', 1)
+      const cache = new Keyv5(adapter, { namespace: 'cache', throwOnErrors: true })
+      await cache.set('ada', 2)
+      await assert.rejects(cache.clear(), { code: 'BAD_CONFIG' })
+      assert.deepEqual([await users.get('ada'), await cache.get('ada')], [1, 2])
+    },
+    'a Keyv without a namespace cannot clear that of another': async (store) => {
+      const adapter = keyvAdapter(store)
+      await new Keyv6(adapter, { namespace: 'users' }).set('ada', 1)
+      await assert.rejects(new Keyv6(adapter).clear(), { code: 'BAD_CONFIG' })
+      assert.equal(await new Keyv6(keyvAdapter(store), { namespace: 'users' }).get('ada'), 1)
+    },
+    'one Keyv may change its namespace, and two may share one': async (store) => {
+      for (const Keyv of [Keyv5, Keyv6] as unknown as (typeof Keyv5)[]) {
+        const adapter = keyvAdapter(store).on('error', () => {})
+        const first = new Keyv({ store: adapter, namespace: 'old' })
+        first.namespace = 'new'
+        await first.set('ada', 1)
+        assert.equal(await new Keyv({ store: adapter, namespace: 'new' }).get('ada'), 1)
+        assert.throws(() => Object.assign(first, { namespace: 'other' }), { code: 'BAD_CONFIG' })
+      }
+    },
+    'keyv 5 reports a failed read': async (store) => {
+      const keyv = new Keyv5(keyvAdapter(store, { bucket: 'absent' }))
+      const codes: string[] = []
+      keyv.on('error', (error) => codes.push(error.code))
+      assert.deepEqual([await keyv.get('a'), codes], [undefined, ['BUCKET_NOT_FOUND']])
+    },
     'errors of the store reach the application': async (store) => {
       const keyv = new Keyv5({ store: keyvAdapter(store), throwOnErrors: true })
       await assert.rejects(keyv.setMany([{ key: 'k', value: 'v'.repeat(2 ** 20) }]), { code: 'VALUE_TOO_LARGE' })

@@ -11,6 +11,7 @@ import { EventEmitter } from 'node:events'
 import type { Store, Value } from '../api/store.ts'
 import { Items, type NewItem, type StoredItem } from './items.ts'
 import { type AdapterOptions, keySpaceOf } from './key-space.ts'
+import { Namespace } from './keyv-namespace.ts'
 
 export type { AdapterOptions }
 
@@ -24,26 +25,44 @@ export function keyvAdapter(store: Store, options: AdapterOptions = {}): KeyvAda
 
 /** Implements the interface of keyv 5, which keyv 6 accepts too. */
 class KeyvAdapter extends EventEmitter {
-  /** Keyv 5 offers `iterator()` only for the dialects that it knows, and treats them all alike. */
-  readonly opts = { dialect: 'etcd' }
-  /** Keyv assigns this field when it is given the adapter. */
-  namespace: string | undefined
   readonly #items: Items
-  #isKeyv6 = false
+  readonly #opts = { dialect: 'etcd' }
+  readonly #namespace = new Namespace()
 
   constructor(items: Items) {
     super()
     this.#items = items
   }
 
+  /** Keyv assigns this when it is given the adapter, and when its own namespace is changed. */
+  get namespace(): string | undefined {
+    return this.#namespace.name
+  }
+
+  set namespace(name: string | undefined) {
+    this.#namespace.assign(name)
+  }
+
+  /** Keyv 5 offers `iterator()` only for the dialects that it knows, and treats them all alike. */
+  get opts(): { dialect: string } {
+    this.#namespace.addKeyv5()
+    return this.#opts
+  }
+
   /** Only keyv 6 reads this. It expects one result for each key from `deleteMany`. */
   get capabilities(): KeyvResult {
-    this.#isKeyv6 = true
+    this.#namespace.addKeyv6()
     return undefined
   }
 
   async get(key: string): Promise<KeyvResult> {
-    return dataOf(await this.#items.get(this.#keyOf(key)))
+    try {
+      return dataOf(await this.#items.get(this.#keyOf(key)))
+    } catch (error) {
+      // Keyv 5 turns this failure into a miss, and reports only the errors that its adapter emits.
+      if (!this.#namespace.hasKeyv6 && this.listenerCount('error') > 0) this.emit('error', error)
+      throw error
+    }
   }
 
   async getMany(keys: string[]): Promise<KeyvResult[]> {
@@ -74,24 +93,20 @@ class KeyvAdapter extends EventEmitter {
 
   async deleteMany(keys: string[]): Promise<KeyvResult> {
     const existed = await this.#items.deleteMany(keys.map((key) => this.#keyOf(key)))
-    return this.#isKeyv6 ? existed : existed.every(Boolean)
+    return this.#namespace.hasKeyv6 ? existed : existed.every(Boolean)
   }
 
   async clear(): Promise<void> {
-    await this.#items.clear(this.#keyOf(''))
+    await this.#items.clear(startOf(this.#namespace.ofClear()))
   }
 
   async *iterator(): AsyncGenerator<[string, KeyvResult], void> {
-    const start = this.#keyOf('')
+    const start = startOf(this.#namespace.ofIterator())
     for await (const item of this.#items.list(start)) yield [item.key.slice(start.length), dataOf(item)]
   }
 
-  /**
-   * Returns the key with its namespace. The namespace is escaped, so that clearing the namespace
-   * `a` does not delete the keys of `a:b`.
-   */
   #keyOf(key: string): string {
-    return `${encodeURIComponent(this.namespace ?? '')}:${key}`
+    return startOf(this.#namespace.ofKey(key)) + key
   }
 
   #itemOf(key: string, value: unknown, ttl: number | undefined): NewItem {
@@ -100,6 +115,9 @@ class KeyvAdapter extends EventEmitter {
 }
 
 export type { KeyvAdapter }
+
+/** Escapes the namespace, so that clearing the namespace `a` does not delete the keys of `a:b`. */
+const startOf = (namespace: string | undefined): string => `${encodeURIComponent(namespace ?? '')}:`
 
 /** Keyv stores text, or an object if its serialization is turned off. */
 function dataOf(item: StoredItem | undefined): unknown {
