@@ -131,6 +131,22 @@ for (const [kind, options] of Object.entries({
   test(`Sessions: express-session in ${kind} (nightly)`, { skip }, (t) =>
     runChecks(t, {
       ...checksOf(startExpress, options),
+      'a save keeps a rolling session that has only been read for longer than maxAge': async (store, t) => {
+        const { default: express } = await import('express')
+        const { default: session } = await import('express-session')
+        const settings = { secret, resave: false, saveUninitialized: false, rolling: true, cookie: { maxAge } }
+        const app = express()
+          .use(session({ ...settings, store: expressSessionStore(store, session, options) }))
+          .get('/login', (request, response) => response.send(Object.assign(request.session, { user: 'ada' }).user))
+          .get('/save', (request, response) => request.session.save(() => setTimeout(() => response.end(), 20)))
+          .get('/me', (request, response) => response.send(request.session.user ?? 'nobody'))
+        const browser = new Browser(await serve(t, createServer(app)))
+        await browser.request('/login')
+        // Only the application's clock moves, so that the stored date passes while the key lives.
+        t.mock.timers.enable({ apis: ['Date'], now: Date.now() + 2 * maxAge })
+        for (const path of ['/me', '/save']) await browser.request(path)
+        assert.equal((await browser.request('/me')).text, 'ada')
+      },
       'lists, counts and clears sessions': async (store) => {
         const { default: session } = await import('express-session')
         const sessions = expressSessionStore(store, session, options)

@@ -15,7 +15,7 @@
  */
 
 import { SunwiseError } from '../../base/errors.ts'
-import type { Bucket, Store, StoredValue } from '../api/store.ts'
+import type { Bucket, ListedEntry, Store, StoredValue } from '../api/store.ts'
 import {
   type AdapterOptions,
   clampTtl,
@@ -108,6 +108,30 @@ function successorOf(id: string, old: SessionRecord & { session: SessionData }, 
   return { session, logins: old.logins + newLogins, changes: old.changes + (onlyExtends(old.session, session) ? 0 : 1) }
 }
 
+/**
+ * Returns a session whose cookie has the expiry of its key, which a touch extends without writing
+ * the session. A difference below a second is only the latency of the write.
+ */
+function withExpiry(session: SessionData, expiresAtMs: number | undefined): SessionData {
+  if (!session.cookie?.expires || expiresAtMs === undefined) return session
+  const storedMs = expiryMsOf(session)
+  if (storedMs > Date.now() && Math.abs(expiresAtMs - storedMs) < 1_000) return session
+  return { ...session, cookie: { ...session.cookie, expires: new Date(expiresAtMs).toISOString() } }
+}
+
+/**
+ * Returns the data of a request's session, with a cookie that lasts for its `originalMaxAge` from
+ * now. express-session renews the date once, with the response's headers, so it is outdated in an
+ * earlier save, and at the end of a long response. Other objects keep their date.
+ */
+function renewed(id: string, session: object): object {
+  if ((session as { id?: string }).id !== id) return session
+  const { cookie } = session as SessionData
+  if (!cookie?.expires || typeof cookie.originalMaxAge !== 'number') return session
+  const expires = new Date(Date.now() + cookie.originalMaxAge)
+  return { ...session, cookie: { ...JSON.parse(JSON.stringify(cookie)), expires } }
+}
+
 type BucketKind = 'strong' | 'available' | 'merging'
 
 /** Every role may list the buckets that it has access to. @throws BUCKET_NOT_FOUND */
@@ -133,9 +157,11 @@ class Sessions {
   readonly #bucket: Bucket
   readonly #keys: KeySpace
   readonly #ttlMs: number
+  /** Whether the package calls `touch`, so that the date in a stored cookie can be outdated. */
+  readonly #isTouched: boolean
   #knownKind: Promise<BucketKind> | undefined
 
-  constructor(store: Store, options: SessionOptions) {
+  constructor(store: Store, options: SessionOptions, { isTouched }: { readonly isTouched: boolean }) {
     this.#keys = keySpaceOf(
       store,
       options,
@@ -145,11 +171,16 @@ class Sessions {
     this.#store = store
     this.#bucket = this.#keys.bucket
     this.#ttlMs = options.ttlMs ?? dayMs
+    this.#isTouched = isTouched
+    if (!(this.#ttlMs > 0)) {
+      const expected = 'expected a positive number of milliseconds'
+      throw new SunwiseError('BAD_TTL', `The option 'ttlMs' is ${this.#ttlMs}; ${expected}`)
+    }
   }
 
   async get(id: string): Promise<SessionData | null> {
-    const record = liveRecordOf(await this.#read(id))
-    return record === undefined ? null : withoutId(record.session)
+    const session = this.#sessionOf(await this.#bucket.get(this.#keys.storedKey(id), this.#keys.limits))
+    return session === undefined ? null : withoutId(session)
   }
 
   async create(id: string, data: object): Promise<void> {
@@ -211,9 +242,9 @@ class Sessions {
 
   async all(): Promise<Record<string, SessionData>> {
     const all: Record<string, SessionData> = Object.create(null)
-    for await (const { key, values } of this.#bucket.list({ ...this.#keys.limits, prefix: this.#keys.prefix })) {
-      const session = liveRecordOf(recordsOf(values))?.session
-      if (session !== undefined) all[this.#keys.applicationKey(key) ?? session.__sunwiseId!] = withoutId(session)
+    for await (const entry of this.#bucket.list({ ...this.#keys.limits, prefix: this.#keys.prefix })) {
+      const session = this.#sessionOf(entry)
+      if (session !== undefined) all[this.#keys.applicationKey(entry.key) ?? session.__sunwiseId!] = withoutId(session)
     }
     return all
   }
@@ -221,6 +252,11 @@ class Sessions {
   async clear(): Promise<void> {
     const ids = Object.keys(await this.all())
     while (ids.length > 0) await Promise.all(ids.splice(-100).map((id) => this.destroy(id)))
+  }
+
+  #sessionOf(entry: ListedEntry | undefined): SessionData | undefined {
+    const session = liveRecordOf(recordsOf(entry?.values))?.session
+    return session && this.#isTouched ? withExpiry(session, entry!.expiresAtMs) : session
   }
 
   /** Copies a session as other stores do. The request may change it while it is written. */
@@ -301,7 +337,7 @@ export function expressSessionStore<Base extends object>(
   expressSession: { readonly Store: abstract new () => Base },
   options: SessionOptions = {},
 ): Base & ExpressSessionMethods {
-  const sessions = new Sessions(store, options)
+  const sessions = new Sessions(store, options, { isTouched: true })
   /** The session objects that were in the store. Saving them must not create the key again. */
   const stored = new WeakSet<object>()
   const Parent = expressSession.Store as new () => unknown as new () => {
@@ -320,14 +356,15 @@ export function expressSessionStore<Base extends object>(
     set(id: string, session: object, callback?: Callback): void {
       // Applications also copy a session object to another id, which creates a new session.
       const isKnown = stored.has(session) && (session as { id?: string }).id === id
-      const write = isKnown ? sessions.save(id, session) : sessions.create(id, session)
+      const data = renewed(id, session)
+      const write = isKnown ? sessions.save(id, data) : sessions.create(id, data)
       settle(
         write.then(() => void stored.add(session)),
         callback,
       )
     }
     touch(id: string, session: object, callback?: Callback): void {
-      settle(sessions.touch(id, session), callback)
+      settle(sessions.touch(id, renewed(id, session)), callback)
     }
     destroy(id: string, callback?: Callback): void {
       settle(sessions.destroy(id), callback)
@@ -350,7 +387,7 @@ export function expressSessionStore<Base extends object>(
 
 /** Returns a store for @fastify/session. */
 export function fastifySessionStore(store: Store, options: SessionOptions = {}) {
-  const sessions = new Sessions(store, options)
+  const sessions = new Sessions(store, options, { isTouched: false })
   return {
     get: (id: string, callback: Callback) => settle(sessions.get(id), callback),
     set: (id: string, session: object, callback: Callback) => settle(sessions.create(id, session), callback),

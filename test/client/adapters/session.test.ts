@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { promisify } from 'node:util'
-import { fastifySessionStore } from '../../../src/client/adapters/session.ts'
+import { expressSessionStore, fastifySessionStore } from '../../../src/client/adapters/session.ts'
 import type { Store } from '../../../src/client/api/store.ts'
 import { runChecks } from './stores.ts'
 
@@ -97,4 +97,45 @@ test('A save that only extends the cookie replaces no concurrent change (slow)',
       assert.deepEqual(await sessions.get('id'), ada)
     },
   })
+})
+
+test('A rolling session of express-session outlives the date that was stored with it (slow)', (t) => {
+  const originalMaxAge = 600_000
+  const dataOf = (leftMs: number) => ({ cookie: { originalMaxAge, expires: new Date(Date.now() + leftMs) } })
+  /** The session of a request has its id. */
+  const requestSessionOf = (data: object) => Object.defineProperty({ ...data }, 'id', { value: 'id' })
+  type Call = (method: 'get' | 'set' | 'touch', ...values: object[]) => Promise<ReturnType<typeof dataOf>>
+  const inEachBucket =
+    (check: (call: Call, leftMs: () => Promise<number>) => Promise<void>) => async (store: Store) => {
+      for (const bucket of ['strong', 'available', 'merging']) {
+        const sessions = expressSessionStore(store, { Store: class {} }, { bucket })
+        const call: Call = (method, ...values) =>
+          promisify(Reflect.get(sessions, method)).call(sessions, 'id', ...values)
+        await call('set', dataOf(60_000))
+        await check(call, async () => ((await store.bucket(bucket).get('session:id'))?.expiresAtMs ?? 0) - Date.now())
+      }
+    }
+  const assertWhole = (leftMs: number) => assert.ok(Math.abs(leftMs - originalMaxAge) < 60_000, `${leftMs}`)
+  return runChecks(t, {
+    'a save or a touch with an outdated date gives it its originalMaxAge': inEachBucket(async (call, leftMs) => {
+      for (const method of ['touch', 'set'] as const) {
+        await call(method, requestSessionOf(dataOf(-1_000)))
+        assertWhole(await leftMs())
+      }
+    }),
+    'a read has the date of the latest touch': inEachBucket(async (call) => {
+      await call('touch', dataOf(originalMaxAge))
+      assertWhole(new Date((await call('get')).cookie.expires).getTime() - Date.now())
+    }),
+    'data that is not from a request keeps its date': inEachBucket(async (call, leftMs) => {
+      await call('set', dataOf(-1_000))
+      assert.ok((await leftMs()) < 1_000)
+    }),
+  })
+})
+
+test('Session stores refuse a time to live with which no session could be read', () => {
+  const store = { bucket: () => ({}) } as unknown as Store
+  for (const ttlMs of [0, -1, Number.NaN])
+    assert.throws(() => fastifySessionStore(store, { ttlMs }), { code: 'BAD_TTL' })
 })
