@@ -111,7 +111,7 @@ test('Next.js: the handler of pages and fetched data (nightly)', { skip }, async
       assert.ok(Math.abs(lastModified - Date.now()) < 60_000)
       assert.equal(await newer.get('/', ofPage), null)
       assert.deepEqual((await newer.get('url', ofFetch))!.value, { kind: 'FETCH' })
-      await there.revalidateTag('posts', { expire: 600 })
+      await there.revalidateTag('posts', { expire: 0 })
       assert.equal(await here.get('/', ofPage), null)
       assert.notEqual(await here.get('url', ofFetch), null)
       await there.revalidateTag(['_N_T_/'])

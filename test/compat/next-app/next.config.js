@@ -1,6 +1,9 @@
 import { join } from 'node:path'
 
 const config = {
+  deploymentId: process.env.RELEASE,
+  distDir: join('.next', process.env.RELEASE),
+  env: { NEXT_PUBLIC_RELEASE: process.env.RELEASE },
   cacheComponents: true,
   partialPrefetching: true,
   cacheHandler: join(import.meta.dirname, 'incremental-cache.js'),

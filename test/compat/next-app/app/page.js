@@ -1,4 +1,5 @@
 import { cacheTag } from 'next/cache'
+import { Release } from './release.js'
 
 async function draw() {
   'use cache'
@@ -7,5 +8,10 @@ async function draw() {
 }
 
 export default async function Page() {
-  return <p>{await draw()}</p>
+  return (
+    <p>
+      {await draw()}
+      <Release />
+    </p>
+  )
 }
