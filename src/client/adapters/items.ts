@@ -63,7 +63,8 @@ export class Items {
   }
 
   async setMany(items: readonly NewItem[]): Promise<void> {
-    await this.#runBatch(items.map((item) => ({ op: 'put', ...this.#encode(item) })))
+    const puts = items.map((item) => ({ op: 'put', ...this.#encode(item) }) as const)
+    await this.#bucket.batch(puts, this.#keys.limits)
   }
 
   /** Returns whether the key had a value. */
@@ -72,7 +73,8 @@ export class Items {
   }
 
   async deleteMany(keys: readonly string[]): Promise<boolean[]> {
-    const results = await this.#runBatch(keys.map((key) => ({ op: 'delete', key: this.#keys.storedKey(key) })))
+    const deletes = keys.map((key) => ({ op: 'delete', key: this.#keys.storedKey(key) }) as const)
+    const results = await this.#bucket.batch(deletes, this.#keys.limits)
     return results.map(({ written }) => written!.existed === true)
   }
 
@@ -160,13 +162,6 @@ export class Items {
     const storedKey = this.#keys.storedKey(key)
     const expiry = ttlMs === undefined ? {} : { ttlMs: clampTtl(ttlMs) }
     return { key: storedKey, value: this.#keys.isHashed(storedKey) ? withKey(key, value) : value, ...expiry }
-  }
-
-  /** Runs a batch, and rejects with its first error. */
-  async #runBatch(operations: Parameters<Bucket['batch']>[0]) {
-    const results = await this.#bucket.batch(operations, this.#keys.limits)
-    for (const { error } of results) if (error !== undefined) throw error
-    return results
   }
 }
 

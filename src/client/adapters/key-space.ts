@@ -61,9 +61,7 @@ export class KeySpace {
   async clear(prefix: string): Promise<void> {
     const { bucket, limits } = this
     const deletes: { op: 'delete'; key: Uint8Array }[] = []
-    const flush = async (): Promise<void> => {
-      for (const { error } of await bucket.batch(deletes.splice(0), limits)) if (error !== undefined) throw error
-    }
+    const flush = (): Promise<unknown> => bucket.batch(deletes.splice(0), limits)
     for await (const { keyBytes } of bucket.list({ ...limits, prefix, values: false })) {
       if (deletes.push({ op: 'delete', key: keyBytes }) === Limits.batchOperationsMax) await flush()
     }

@@ -5,7 +5,6 @@
  * this file uses the two modules of the application's Next.js with which its own cache does both.
  */
 import { createHash } from 'node:crypto'
-import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { join, resolve } from 'node:path'
 import { SunwiseError } from '../../base/errors.ts'
@@ -22,6 +21,9 @@ export type Cached = {
 type FileSystemCache = new (context: object) => { get(key: string, context: object): Promise<Cached | null> }
 type TagsManifest = Map<string, { readonly stale?: number }>
 type NextModules = { readonly FileSystemCache: FileSystemCache; readonly tagsManifest: TagsManifest }
+
+/** With an import, `next build` would take any file of the project for one that a server needs. */
+const { existsSync, readdirSync, readFileSync, statSync } = process.getBuiltinModule('node:fs')
 
 const majorVersionMin = 16
 

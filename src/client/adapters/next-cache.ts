@@ -12,7 +12,7 @@ import { LargeValues } from './large-values.ts'
 
 const dayMs = 86_400_000
 /** Maximum time to live of an entry. Next.js never deletes entries, not even those of old builds. */
-const entryMsMax = 30 * dayMs
+export const entryMsMax = 30 * dayMs
 /** How long the pages that a build has rendered count as fresh, unless they are revalidated. */
 export const buildMsMax = 365 * dayMs
 /** Time to live of a revalidation, which must outlive all entries and builds that came before it. */

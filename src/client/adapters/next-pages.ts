@@ -3,7 +3,15 @@
  * a server renders it again, from the files of the build. Revalidations apply to both.
  */
 import { type Cached, NextBuild, type ServerContext } from './next-build.ts'
-import { type BuildTimes, buildMsMax, type Durations, type Found, nowMs, type TaggedCache } from './next-cache.ts'
+import {
+  type BuildTimes,
+  buildMsMax,
+  type Durations,
+  entryMsMax,
+  type Found,
+  nowMs,
+  type TaggedCache,
+} from './next-cache.ts'
 
 /** What Next.js passes with a key. */
 export type IncrementalContext = {
@@ -28,8 +36,8 @@ function headerTagsOf(value: Cached['value']): string[] {
 }
 
 /**
- * Returns a tag that expires only the build's copy of a page. The Pages Router has no tags, so
- * without it that copy would return when the entry that has replaced it expires.
+ * Returns a tag that expires only the build's copy of a page. Without it, that copy would return
+ * when the entry that has replaced it expires. All builds share it, so that its keys do not pile up.
  */
 const replacementTagOf = (key: string): string => `${pathTagPrefix} replaced ${key}`
 
@@ -63,7 +71,9 @@ export class Pages {
     const { content, staleTags, createdAtMs } = found
     if (staleTags.length > 0) {
       // Next.js looks only at these tags. If it cannot learn that the entry is stale, it gets none.
-      const tag = (isFetch(context) ? requestTags : headerTagsOf(content.value)).find((t) => staleTags.includes(t))
+      const tag = (isFetch(context) ? requestTags : headerTagsOf(content.value)).find((each) =>
+        staleTags.includes(each),
+      )
       if (tag === undefined || !this.#build?.markStale(tag, createdAtMs)) return null
     }
     return { ...content, lastModified: createdAtMs }
@@ -75,9 +85,11 @@ export class Pages {
     if (!isFetch(context)) this.#noteReplaced(key)
     await this.#cache.orWarn('write', async () => {
       await this.#cache.set(this.#keyOf(key, context), stored)
-      if (value !== null && value.kind !== 'PAGES') return
-      const built = await this.#build?.page(key, { ...context, kind: 'PAGES' }, server)
-      if (built) await this.#cache.revalidate([replacementTagOf(key)])
+      const kind = value?.kind ?? 'PAGES'
+      if (isFetch(context) || !(await this.#build?.page(key, { ...context, kind }, server))) return
+      // The Pages Router revalidates by rendering. Other renders must not expire the page of a newer build at once.
+      const expireMs = kind === 'PAGES' ? 0 : entryMsMax - 60_000
+      await this.#cache.revalidate([replacementTagOf(key)], { expire: expireMs / 1000 })
     })
   }
 
@@ -94,11 +106,15 @@ export class Pages {
     const times = await this.#buildTimes()
     const content = await this.#build?.page(key, context, server)
     if (!times || !content) return null
-    const tags = [...headerTagsOf(content.value), replacementTagOf(key)]
-    const found = await this.#cache.check({ content, tags, createdAtMs: times.builtAtMs }, [])
-    if (found === null) this.#noteReplaced(key)
+    const tags = headerTagsOf(content.value)
+    const found = await this.#cache.check({ content, tags, createdAtMs: times.builtAtMs }, [replacementTagOf(key)])
+    if (found === null) {
+      this.#noteReplaced(key)
+      return null
+    }
     // The revalidations of such an old build may have expired.
-    return found && nowMs() > times.startedAtMs + buildMsMax ? { ...found, staleTags: tags } : found
+    if (nowMs() > times.startedAtMs + buildMsMax) return tags.length > 0 ? { ...found, staleTags: tags } : null
+    return { ...found, staleTags: found.staleTags.filter((tag) => tags.includes(tag)) }
   }
 
   /**

@@ -99,6 +99,16 @@ test('Next.js: pages of releases, of builds, and stale and large ones (slow)', (
       const copy = serverOf(store, { pages, builtAtMs: Date.now() + 1_000 })
       assert.deepEqual([await copy.show('/'), await copy.show('/old')], ['miss', 'miss'])
     },
+    'a render expires the page of each build only when its own entry expires': async (store, t) => {
+      const pages = { '/': pageOf('built') }
+      const [older, newer] = [serverOf(store, { pages }), serverOf(store, { pages, files: { '.next/BUILD_ID': 'b' } })]
+      await older.set('/', pageOf('second'), {})
+      assert.equal(await newer.show('/'), 'built')
+      const [entry] = await Array.fromAsync(store.list({ prefix: 'next:entry:' }))
+      await store.delete(entry!.key)
+      t.mock.method(performance, 'now', () => entry!.expiresAtMs! - performance.timeOrigin)
+      assert.equal(await older.show('/'), 'miss')
+    },
     "the build's page is stale before the revalidations since then expire": async (store, t) => {
       const server = serverOf(store, { pages: { '/': pageOf('built') }, builtAtMs: Date.UTC(1980, 0) })
       await server.revalidateTag('other')
