@@ -77,4 +77,19 @@ export function sharedQueuesSuite(name: string, open: () => Store): void {
       })
     }
   }
+
+  for (const [scheduler, create] of Object.entries(schedulers)) {
+    test(`${name}: functions that read and write their key through a shared ${scheduler} succeed (slow)`, async () => {
+      const [strong, key, schedule] = [open().bucket('strong'), `status ${scheduler}`, create()]
+      const calls = Array.from({ length: 6 }, () =>
+        strong.transaction(async (tx) => {
+          await schedule(() => strong.get(key))
+          await schedule(() => strong.update(key, () => 'running'))
+          tx.put(key, 'done')
+        }),
+      )
+      await Promise.all(calls)
+      assert.equal((await strong.get(key))?.content, 'done')
+    })
+  }
 }

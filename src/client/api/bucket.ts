@@ -36,6 +36,7 @@ import {
   refuseGenerator,
 } from './option-checks.ts'
 import type { CallLimits } from './read-modify-write/retried-call.ts'
+import { type BucketOfStore, SeparateCalls } from './read-modify-write/separate-calls.ts'
 import { runTransaction } from './read-modify-write/transactions.ts'
 import { KeyTurn } from './read-modify-write/turns.ts'
 import type { UpdateRequest, Updates } from './read-modify-write/updates.ts'
@@ -107,6 +108,8 @@ import {
   StoreOperation,
   type Transport,
   unchanged,
+  type WriteKind,
+  type WriteRequest,
 } from './transport.ts'
 import { contentTypeOf, encodeValue } from './value-encoding.ts'
 import { ValueSchema } from './value-schema.ts'
@@ -126,6 +129,7 @@ export type StoreState<Own extends Transport = Transport> = {
 export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements Bucket<Content, Input> {
   readonly name: string
   readonly #store: StoreState
+  readonly #identity: BucketOfStore
   readonly #transport: QueuedTransport
   readonly #schema: ValueSchema | undefined
   readonly #options: InternalBucketOptions
@@ -142,6 +146,7 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     optionsOf.bucket.check(options)
     this.name = name
     this.#store = store
+    this.#identity = { store, name }
     this.#options = { ...options }
     const { queues, timeoutMs } = store
     const own = options[ownQueues]
@@ -154,10 +159,11 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     try {
       if (options !== noOptions) optionsOf.get.check(options)
       const own = ownKeyOf(key)
-      if (options.onDegraded === undefined && this.#schema === undefined) {
+      const runs = SeparateCalls.around(this.#identity)
+      if (options.onDegraded === undefined && this.#schema === undefined && runs.length === 0) {
         return this.#transport.get(own, options, entryOf) as Promise<Entry<Content> | undefined>
       }
-      return this.#getChecked(own, options, degradedReporterOf(options))
+      return this.#getChecked(own, options, degradedReporterOf(options), runs)
     } catch (error) {
       return Promise.reject(error)
     }
@@ -167,8 +173,11 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     if (this.#needsTrace()) return this.#traced('has', [key, options])
     optionsOf.get.check(options)
     const report = degradedReporterOf(options)
-    const presence = await this.#transport.has(ownKeyOf(key), options)
+    const [own, runs] = [ownKeyOf(key), SeparateCalls.around(this.#identity)]
+    const presence = await this.#transport.has(own, options)
     report(presence)
+    // The response has no version for a key with a value.
+    if (!presence.hasValue) for (const run of runs) run.recordRead(own, { values: [], etag: undefined })
     return presence.hasValue
   }
 
@@ -205,13 +214,7 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     if (this.#needsTrace()) return this.#traced('delete', [key, options])
     try {
       if (options !== noOptions) optionsOf.delete.check(options)
-      return this.#transport.write(
-        'delete',
-        key,
-        undefined,
-        writeRequestOf(options),
-        writtenOf,
-      ) as Promise<DeleteResult>
+      return this.#write('delete', key, undefined, writeRequestOf(options), writtenOf) as Promise<DeleteResult>
     } catch (error) {
       return Promise.reject(error)
     }
@@ -223,7 +226,7 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     checkTouchTtl(ttlMs)
     const request = writeRequestOf({ ...options, ttlMs })
     const report = degradedReporterOf(options)
-    const response = await this.#transport.write('touch', key, undefined, request, unchanged)
+    const response = await this.#write('touch', key, undefined, request, unchanged)
     report(response)
     return writtenIfExisted(response)
   }
@@ -232,7 +235,7 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     if (this.#needsTrace()) return this.#traced('increment', [key, by, options])
     try {
       if (options !== noOptions) optionsOf.increment.check(options)
-      return this.#transport.write('increment', key, operandOf(by, options), writeRequestOf(options), incrementedOf)
+      return this.#write('increment', key, operandOf(by, options), writeRequestOf(options), incrementedOf)
     } catch (error) {
       return Promise.reject(error)
     }
@@ -241,7 +244,7 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
   async edit(key: Key, changes: Changes<Input>, options: EditOptions = noOptions): Promise<EditResult> {
     if (this.#needsTrace()) return this.#traced('edit', [key, changes, options])
     optionsOf.edit.check(options)
-    return await this.#transport.write('edit', key, jsonOf(changes), writeRequestOf(options), editedOf)
+    return await this.#write('edit', key, jsonOf(changes), writeRequestOf(options), editedOf)
   }
 
   update<Old extends Content = Content>(
@@ -348,9 +351,10 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
   #transactFunction(decide: (transaction: Transaction) => unknown, given: CallOptions = noOptions): Promise<unknown> {
     checkFunctionOptions(given)
     const [options, schema] = [{ ...given }, this.#schema]
-    const turn = new KeyTurn(this.#store.updates.turns, this.name)
+    const [bucket, queues] = [this.#identity, this.#store.updates]
+    const turn = new KeyTurn(queues.turns, this.name)
     return this.#transport.inSteps(options, (steps) =>
-      runTransaction({ ...this.#limitsOf(options), decide, options, schema, steps, turn }),
+      runTransaction({ ...this.#limitsOf(options), bucket, queues, decide, options, schema, steps, turn }),
     )
   }
 
@@ -509,8 +513,28 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     })
   }
 
+  #write<Result>(
+    op: WriteKind,
+    key: Key,
+    value: Uint8Array | undefined,
+    request: WriteRequest,
+    resultOf: (response: TransportWriteResponse) => Result,
+  ): Promise<Result> {
+    this.#recordWrite(key)
+    return this.#transport.write(op, key, value, request, resultOf)
+  }
+
+  /** Tells the transaction functions that make this call that they write `key` separately. */
+  #recordWrite(key: Key): void {
+    for (const run of SeparateCalls.around(this.#identity)) run.recordWrite(key)
+  }
+
+  #recordWrites(operations: readonly OperationOrCheck[]): void {
+    for (const { op, key } of operations) if (op !== 'get' && op !== 'check') this.#recordWrite(key)
+  }
+
   #put(key: Key, value: Value, options: PutOptions): Promise<PutResult> {
-    return this.#transport.write(
+    return this.#write(
       'put',
       key,
       encodeValue(value),
@@ -536,6 +560,7 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     ]
     const request = { timeoutMs, signal, idempotencyKey: checkIdempotencyKey(options.idempotencyKey) }
     const sent = parts.map(({ operation }) => operation)
+    this.#recordWrites(sent)
     const results = await this.#transport.transaction(sent, request).catch((error: unknown) => {
       throw error instanceof SunwiseError ? errorOfTransaction(error, parts) : error
     })
@@ -548,9 +573,11 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     key: Key,
     options: GetOptions,
     report: (found: FoundValues) => void,
+    runs: readonly SeparateCalls[],
   ): Promise<Entry<Content> | undefined> {
     const found = await this.#transport.get(key, options, unchanged)
     report(found)
+    for (const run of runs) run.recordRead(key, found)
     return this.#checked(entryOf(found, key), options)
   }
 
@@ -575,6 +602,7 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
         return value === undefined || value === null ? value : schema.checkUpdate(own, value, ownOptions, values)
       })
     }
+    this.#recordWrite(own)
     const caller = new AsyncResource('sunwise.update')
     const entry = await this.#transport.update(own, ownOptions, (steps) =>
       this.#store.updates.run({
@@ -614,14 +642,19 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     const source: BatchSource = {
       length,
       operationAt,
-      send: (operations, limit) => transport.batch(operations, { r, w, durability, signal, ...limit }),
+      send: (operations, limit) => {
+        this.#recordWrites(operations)
+        return transport.batch(operations, { r, w, durability, signal, ...limit })
+      },
       sendAlone: async ({ key, value, write }, limit) => {
         const request = { ...write, w, durability, signal, ...limit }
-        return { op: 'put', response: await this.#transport.write('put', key, value, request, unchanged) }
+        return { op: 'put', response: await this.#write('put', key, value, request, unchanged) }
       },
     }
+    const runs = SeparateCalls.around(this.#identity)
     const reported = (result: OperationResult, key: Key): Result => {
       if ('response' in result) report(result.response)
+      if ('response' in result && result.op === 'get') for (const run of runs) run.recordRead(key, result.response)
       return resultOf(result, key)
     }
     return new LongBatch(source, { timeoutMs, idleMsMax: transport.timeoutMs, needsAllResults }, reported).run()

@@ -3,6 +3,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import type { DefaultType } from '../../model/versions/content-types.ts'
 import { parseCounter } from '../../model/versions/counter.ts'
 import { quotedKey, textOfBytes } from './key-bytes.ts'
+import { recordParse } from './long-integers.ts'
 import type { Key, StoredValue } from './store.ts'
 
 const jsonTypes = /^[^;]*[/+]json\s*(;|$)/i
@@ -43,6 +44,7 @@ const cures = {
 
 /** Parses the text of a value as JSON, whatever its content type. @throws CONFLICT */
 export function parseStored(stored: StoredValue, key: Key, text = stored.text()): unknown {
+  recordParse(stored.value, text)
   try {
     return JSON.parse(text)
   } catch (cause) {

@@ -108,7 +108,11 @@ function lossInParts(value: object, depth: number): Loss | undefined {
     }
     return undefined
   }
-  if (value.constructor !== Object && tagOf(value) !== 'Object') return lossOf(`of type ${tagOf(value)}`)
+  if (value.constructor !== Object) {
+    if (tagOf(value) !== 'Object') return lossOf(`of type ${tagOf(value)}`)
+    if (hasOnlyHiddenState(value))
+      return lossOf(`an instance of ${value.constructor?.name || 'a class'} without public fields or toJSON`)
+  }
   for (const name in value) {
     const part = (value as Record<string, unknown>)[name]
     // A reader gets undefined for a property that JSON leaves out, so nothing is lost.
@@ -118,6 +122,25 @@ function lossInParts(value: object, depth: number): Loss | undefined {
     return loss
   }
   return undefined
+}
+
+/** A private name in the source of a class, or the forms that compilers give it for older engines. */
+const privateField = /(?<![\w'"`])#[\p{ID_Start}_$]|\.set\(this\b|private\w*\(this\b/iu
+
+/**
+ * Whether JSON would show an instance as `{}` although it has state. Private fields cannot be
+ * listed, so this looks for their signs. An instance whose optional fields are all unset has none.
+ */
+function hasOnlyHiddenState(instance: object): boolean {
+  for (const name in instance)
+    if (Object.hasOwn(instance, name) && Reflect.get(instance, name) !== undefined) return false
+  if (Reflect.ownKeys(instance).length > Object.keys(instance).length) return true
+  // The last prototype is that of all objects, possibly of another realm.
+  for (let own = Object.getPrototypeOf(instance); own && Object.getPrototypeOf(own); own = Object.getPrototypeOf(own)) {
+    if (Object.values(Object.getOwnPropertyDescriptors(own)).some((member) => member.get !== undefined)) return true
+    if (privateField.test(String(own.constructor))) return true
+  }
+  return false
 }
 
 /** Returns the name of a built-in type. Unlike `instanceof`, it works across realms. */

@@ -12,6 +12,7 @@ import { isCollectionType } from '../../model/versions/collection-format.ts'
 import { addAbortListener, removeAbortListener } from './abort-listeners.ts'
 import { nowFor, onDeadline } from './back-pressure/time-limit.ts'
 import { quotedKey } from './key-bytes.ts'
+import { LongIntegers } from './long-integers.ts'
 import { andThen, isPromise, type MaybePromise, mapInOrder } from './maybe-async.ts'
 import { checkTimeout } from './option-checks.ts'
 import { isStoredValue, shownKey, ValueResult } from './results.ts'
@@ -36,6 +37,8 @@ const shown = { issuesMax: 3, charactersMax: 200 } as const
 
 /** The result of a schema. If the schema has thrown, `cause` is that error. */
 type Verdict = SchemaResult<unknown> & { readonly cause?: unknown }
+
+const isJson = (stored: StoredValue): boolean => formOfStored(stored) === 'json'
 
 const verdictOfThrown = (cause: unknown): Verdict => ({ issues: [{ message: reasonOf(cause) }], cause })
 
@@ -79,7 +82,8 @@ export class ValueSchema {
   /**
    * Returns the encoded output of the schema. It keeps the content type of `old` if that fits.
    *
-   * @throws INVALID_VALUE, TIMEOUT, ABORTED, and BAD_REQUEST if JSON cannot represent the output
+   * @throws INVALID_VALUE, INTEGER_OVERFLOW, TIMEOUT, ABORTED, and BAD_REQUEST if JSON cannot
+   *   represent the output
    */
   checkWrite(key: Key, value: unknown, options: PutOptions, old?: StoredValue): MaybePromise<StoredValue> {
     const stored = isStoredValue(value) ? value : old
@@ -89,13 +93,17 @@ export class ValueSchema {
       const { contentType = encoded.contentType } = options
       return new ValueResult(key, { value: encoded.value, contentType, expiresAtMs: undefined })
     }
+    const integers = new LongIntegers()
+    // A copy of an entry passes through the schema as parsed JSON too.
+    if (isStoredValue(value)) integers.watch(value.value)
     const cannot = (why: string): string => `Cannot write ${quotedKey(key)}, because ${why}`
     return andThen(this.#validate(key, value, options), (given) => {
       if (given.issues !== undefined)
         throw refusal('INVALID_VALUE', key, given, cannot('the value does not match the schema'))
       const stored = encode(given.value)
       return andThen(this.#validate(key, stored, options), (read) => {
-        if (read.issues === undefined && Buffer.compare(encode(read.value).value, stored.value) === 0) return stored
+        if (read.issues === undefined && Buffer.compare(encode(read.value).value, stored.value) === 0)
+          return new ValueResult(key, { ...stored, value: integers.restore(key, stored.value, isJson(stored)) })
         const what = cannot(
           `the schema would ${read.issues === undefined ? 'change' : 'refuse'} the stored value in a read`,
         )
@@ -118,14 +126,14 @@ export class ValueSchema {
     options: PutOptions,
     replaced: readonly StoredValue[],
   ): MaybePromise<StoredValue> {
-    const olds = replaced.filter((old) => formOfStored(old) === 'json')
+    const olds = replaced.filter(isJson)
     const refuse = (path: string): never => {
       const what = `Cannot write ${quotedKey(key)}, because value${path} has stored fields that the schema drops`
       const advice = 'They would be lost. Let the schema keep unknown fields, as looseObject does, or use put'
       throw refusal('INVALID_VALUE', key, { issues: [] }, what, advice)
     }
     return andThen(this.checkWrite(key, value, options, replaced[0]), (checked) => {
-      if (formOfStored(checked) !== 'json') return checked
+      if (!isJson(checked)) return checked
       // The function may have changed its arguments, so the schema runs again.
       const outputs = mapInOrder(olds, (old) => this.checkRead(key, old, options))
       return andThen(outputs, (seen) => {

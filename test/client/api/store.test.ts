@@ -2,15 +2,17 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
-import type { Store } from '../../../src/client/api/store.ts'
+import type { Store, StrongBucket } from '../../../src/client/api/store.ts'
 import { connect } from '../../../src/client/connect.ts'
 import { open } from '../../../src/index.ts'
 import { succeed, sunwise } from '../../cli/run-command.ts'
 import { conditionsSuite } from '../../conformance/conditions-suite.ts'
 import { idempotencySuite } from '../../conformance/idempotency-suite.ts'
+import { longIntegersSuite } from '../../conformance/long-integers-suite.ts'
 import { manyKeysSuite } from '../../conformance/many-keys-suite.ts'
 import { mergingSuite } from '../../conformance/merging-suite.ts'
 import { mistakesSuite } from '../../conformance/mistakes-suite.ts'
+import { separateReadsSuite } from '../../conformance/separate-reads-suite.ts'
 import { sharedQueuesSuite } from '../../conformance/shared-queues-suite.ts'
 import { closedStoreSuite, storeSuite } from '../../conformance/store-suite.ts'
 import { strongSuite } from '../../conformance/strong-suite.ts'
@@ -59,10 +61,33 @@ mistakesSuite('open()', () => embedded)
 mistakesSuite('connect()', () => client)
 sharedQueuesSuite('open()', () => embedded)
 sharedQueuesSuite('connect()', () => client)
+separateReadsSuite('open()', () => embedded)
+separateReadsSuite('connect()', () => client)
+longIntegersSuite('open()', () => embedded)
+longIntegersSuite('connect()', () => client)
 typedSuite('open()', () => embedded)
 typedSuite('connect()', () => client)
 manyKeysSuite('open()', () => embedded)
 manyKeysSuite('connect()', () => client)
+
+test('Transaction functions of four clients that read a key separately lose no change (slow)', async () => {
+  const clients = Array.from({ length: 4 }, connected)
+  const add = (strong: StrongBucket): Promise<void> =>
+    strong.transaction(async (tx) => tx.put('four', ((await strong.get('four'))?.json<number>() ?? 0) + 1))
+  await Promise.all(clients.flatMap((each) => Array.from({ length: 10 }, () => add(each.bucket('strong')))))
+  await Promise.all(clients.map((each) => each.close()))
+  assert.equal((await client.bucket('strong').get('four'))?.content, 40)
+})
+
+test('A transaction does not check what its function has read from another store', async () => {
+  await embedded.bucket('strong').put('moved', 1)
+  let runs = 0
+  await client.bucket('strong').transaction(async (tx) => {
+    runs++
+    tx.put('moved', (await embedded.bucket('strong').get('moved'))!)
+  })
+  assert.equal(runs, 1)
+})
 
 test('Two clients that create a key with the context of their 404 leave siblings', async () => {
   const { status, headers } = await server.request('GET', '/v1/kv/default/unwritten')

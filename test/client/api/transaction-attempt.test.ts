@@ -1,15 +1,20 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
+import { LongIntegers } from '../../../src/client/api/long-integers.ts'
 import { Prefetcher } from '../../../src/client/api/read-modify-write/prefetcher.ts'
 import type { RetriedCall } from '../../../src/client/api/read-modify-write/retried-call.ts'
+import { SeparateCalls } from '../../../src/client/api/read-modify-write/separate-calls.ts'
 import { TransactionAttempt } from '../../../src/client/api/read-modify-write/transaction-attempt.ts'
 
 test('A commit has succeeded if its repeat finds that the first response was too large to store', async () => {
   const commitWith = async (error: SunwiseError): Promise<void> => {
+    const integers = new LongIntegers()
     const attempt = new TransactionAttempt({
       call: {} as RetriedCall,
       prefetcher: new Prefetcher(),
+      separate: new SeparateCalls({ store: {}, name: 'strong' }, integers),
+      integers,
       schema: undefined,
       options: {},
       send: () => Promise.reject(error),

@@ -22,6 +22,7 @@ import { Limits } from '../../../config.ts'
 import { tagOrKeyOf } from '../../../model/slots.ts'
 import { setImmediate } from '../../../os/real-time.ts'
 import { keyToBytes, quotedKey } from '../key-bytes.ts'
+import type { LongIntegers } from '../long-integers.ts'
 import { andThen, isPromise, type MaybePromise } from '../maybe-async.ts'
 import { operandOf } from '../operations.ts'
 import { optionsOf, refuseGenerator } from '../option-checks.ts'
@@ -41,12 +42,15 @@ import type { ValueSchema } from '../value-schema.ts'
 import type { NamedKey, Prefetcher } from './prefetcher.ts'
 import type { RetriedCall } from './retried-call.ts'
 import { isConflict } from './retry-loop.ts'
+import type { SeparateCalls } from './separate-calls.ts'
 import { TransactionKey } from './transaction-key.ts'
 import { idOfKey } from './turns.ts'
 
 export type AttemptContext = {
   readonly call: RetriedCall
   readonly prefetcher: Prefetcher
+  readonly separate: SeparateCalls
+  readonly integers: LongIntegers
   readonly schema: ValueSchema | undefined
   /** The limits of each check by the schema. */
   readonly options: CallOptions
@@ -90,16 +94,23 @@ export class TransactionAttempt {
     return [...this.#keys.values()].filter(({ isRead, isWritten }) => !isRead && isWritten)
   }
 
+  /** The keys that were written after a separate read, and that no separate call has written. */
+  get separatelyRead(): TransactionKey[] {
+    const { separate } = this.#context
+    return [...this.#keys.values()].filter((used) => used.followsSeparateRead && separate.versionOf(used.id))
+  }
+
   /** Runs the application's function. @throws its error, or the first error of a method that it called */
   async run<Result>(decide: (transaction: Transaction) => Result): Promise<Awaited<Result>> {
     try {
-      const result = await decide({
+      const transaction: Transaction = {
         get: (key) => this.#reading(() => this.#get(key)),
         getMany: (keys) => this.#reading(() => this.#getMany(keys)) as Promise<never>,
         put: (key, value, options = noOptions) => this.#guarded(() => this.#put(key, value, options)),
         delete: (key) => this.#guarded(() => this.#delete(key)),
         increment: (key, by = 1, options = noOptions) => this.#guarded(() => this.#increment(key, by, options)),
-      })
+      }
+      const result = await this.#context.separate.run(() => decide(transaction))
       // A function that has used the transaction has run, so it may return anything.
       if (this.#uses === 0) refuseGenerator('transaction', result)
       this.#throwFailure()
@@ -136,17 +147,30 @@ export class TransactionAttempt {
     return this.#hasReturned && this.#openReads > 0
   }
 
-  /** Applies all writes, if every key that was read is unchanged. */
-  async commit(): Promise<void> {
+  /**
+   * Applies all writes, if every key that was read is unchanged. Returns false, and writes nothing,
+   * if one of the keys in `separatelyRead` has changed since its separate read.
+   */
+  async commit(separatelyRead: readonly TransactionKey[] = []): Promise<boolean> {
+    const { separate } = this.#context
+    const versionOf = (used: TransactionKey) =>
+      separatelyRead.includes(used) ? separate.versionOf(used.id) : undefined
+    if (separatelyRead.some((used) => versionOf(used) !== undefined && used.differsFrom(versionOf(used)!))) return false
     const checked = [...this.#keys.values()].filter(({ isRead, isWritten }) => isRead && !isWritten)
     // The first write stores the response for a retry. An updated key has few of those, because of the turns.
-    const writes = [...this.updated, ...this.blindlyWritten].map(({ write }) => write)
+    const written = new Set([...this.updated, ...separatelyRead, ...this.blindlyWritten])
+    const writes = Array.from(written, (used) => used.write(versionOf(used)))
     try {
       // The conditions come first. An increment must not fail for an amount that follows from an outdated read.
       await this.#send([...checked.map(({ check }) => check), ...writes])
     } catch (error) {
+      if (separatelyRead.some(({ key, isRead }) => key === this.conflict && !isRead)) {
+        this.conflict = undefined
+        return false
+      }
       if (!isLostSuccess(error)) throw error
     }
+    return true
   }
 
   // The methods of `Transaction`.
@@ -196,6 +220,7 @@ export class TransactionAttempt {
   }
 
   #write(used: TransactionKey, write: () => MaybePromise<void>, bounds?: TransactionIncrementOptions): void {
+    used.followsSeparateRead ||= this.#context.separate.versionOf(used.id) !== undefined
     void this.#inOrder(used, () => (used.needsReadBefore(bounds) ? this.#read(used).then(write) : write()))
   }
 
@@ -253,7 +278,7 @@ export class TransactionAttempt {
       const message = `Cannot use ${quotedKey(own)}: a transaction has at most ${this.#keys.size} keys. Split it`
       throw new SunwiseError('REQUEST_TOO_LARGE', message)
     }
-    const used = new TransactionKey(id, own)
+    const used = new TransactionKey(id, own, this.#context.integers)
     this.#keys.set(id, used)
     return used
   }

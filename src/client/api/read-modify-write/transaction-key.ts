@@ -7,11 +7,13 @@ import { DefaultType } from '../../../model/versions/content-types.ts'
 import { incremented } from '../../../model/versions/counter.ts'
 import { dateNow } from '../../../os/real-time.ts'
 import { quotedKey } from '../key-bytes.ts'
+import type { LongIntegers } from '../long-integers.ts'
 import { operandOf, writeRequestOf } from '../operations.ts'
 import { type FoundValues, ValueResult } from '../results.ts'
 import type { StoredValue, TransactionIncrementOptions, Value, ValueOptions } from '../store.ts'
 import type { OwnKey } from '../to-bytes.ts'
 import { type OperationOrCheck, StoreOperation } from '../transport.ts'
+import type { Guard } from './separate-calls.ts'
 import { emptyState, type Replacement, remove, replace, stateOf, type UpdateKeyState } from './update-write.ts'
 
 /** The titles of all errors would add several KB to the client's bundle. */
@@ -31,17 +33,21 @@ export class TransactionKey {
   bytes = 0
   /** Defined while a read or a schema is busy with the key. Never rejects. */
   pending: Promise<void> | undefined
-  /** The condition that the key is still as it was read. Undefined unless it was read from the store. */
-  #guard: UpdateKeyState['guard'] | undefined
+  /** Whether a separate call had read the key when the function wrote it. */
+  followsSeparateRead = false
+  readonly #integers: LongIntegers
+  /** Undefined unless the key was read from the store. */
+  #guard: Guard | undefined
   /** Undefined until the key is read, put or deleted. */
   #state: UpdateKeyState | undefined
   #write: Replacement | undefined
   /** The sum of the increments of a key without a state. The store adds it, so it needs no check. */
   #increment: { readonly by: number; readonly options: TransactionIncrementOptions } | undefined
 
-  constructor(id: string, key: OwnKey) {
+  constructor(id: string, key: OwnKey, integers: LongIntegers) {
     this.id = id
     this.key = key
+    this.#integers = integers
   }
 
   /** Whether `value` is known without a request. */
@@ -57,6 +63,15 @@ export class TransactionKey {
     return (this.#write ?? this.#increment) !== undefined
   }
 
+  get isBlindIncrement(): boolean {
+    return this.#increment !== undefined
+  }
+
+  /** Whether the transaction has read another version of the key than this one. */
+  differsFrom({ ifMatch }: Guard): boolean {
+    return this.#guard !== undefined && this.#guard.ifMatch !== ifMatch
+  }
+
   /**
    * Whether the key must be read before a further write, which has these bounds if it is an
    * increment. For example, -5 with `min: 0` and then +5 cannot be sent as their sum.
@@ -69,6 +84,7 @@ export class TransactionKey {
   get value(): StoredValue | undefined {
     const { values, expiry } = this.#state ?? emptyState
     if (values[0] === undefined) return undefined
+    this.#integers.watch(values[0].value)
     if (this.#write === undefined) return new ValueResult(this.key, values[0])
     const modifiedAtMs = dateNow()
     const expiresAtMs = Number.isFinite(expiry.ttlMs) ? modifiedAtMs + expiry.ttlMs! : expiry.expiresAtMs
@@ -80,14 +96,15 @@ export class TransactionKey {
     return new StoreOperation('check', this.key, undefined, writeRequestOf(this.#guard!))
   }
 
-  /** Returns the write of a key that `isWritten`, with the condition of its read. */
-  get write(): OperationOrCheck {
+  /** Returns the write of a key that `isWritten`, with the condition of its read, or else with `separate`. */
+  write(separate?: Guard): OperationOrCheck {
+    const guard = this.#guard ?? separate
     if (this.#increment !== undefined) {
       const { by, options } = this.#increment
-      return new StoreOperation('increment', this.key, operandOf(by, options), writeRequestOf(options))
+      return new StoreOperation('increment', this.key, operandOf(by, options), writeRequestOf({ ...options, ...guard }))
     }
     const { value, options } = this.#write!
-    const write = writeRequestOf({ ...options, ...this.#guard })
+    const write = writeRequestOf({ ...options, ...guard })
     return new StoreOperation(value === undefined ? 'delete' : 'put', this.key, value, write)
   }
 
@@ -99,9 +116,10 @@ export class TransactionKey {
     if (this.#increment !== undefined) this.increment(this.#increment.by, this.#increment.options)
   }
 
-  /** @throws BAD_REQUEST if the value cannot be stored */
+  /** @throws BAD_REQUEST if the value cannot be stored, and INTEGER_OVERFLOW if it would lose digits */
   put(value: Value, options: ValueOptions): void {
-    this.#apply(replace(this.#state ?? emptyState, this.value, value, options))
+    const seen = { key: this.key, winner: this.value, integers: this.#integers }
+    this.#apply(replace(this.#state ?? emptyState, seen, value, options))
   }
 
   delete(): void {

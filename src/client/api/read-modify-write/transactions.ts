@@ -9,24 +9,30 @@
  * setting or a counter run side by side.
  */
 import type { CallSteps } from '../back-pressure/queued-transport.ts'
+import { awakeNow } from '../back-pressure/time-limit.ts'
+import { LongIntegers } from '../long-integers.ts'
 import type { CallOptions, Transaction } from '../store.ts'
 import type { OwnKey } from '../to-bytes.ts'
 import { type Committed, isReadOnly, type OperationOrCheck } from '../transport.ts'
 import type { ValueSchema } from '../value-schema.ts'
 import { Prefetcher } from './prefetcher.ts'
-import { type CallLimits, checkLimits, RetriedCall, unfinished } from './retried-call.ts'
+import { checkLimits, RetriedCall, unfinished } from './retried-call.ts'
 import { RetryLoop } from './retry-loop.ts'
+import { SeparateCalls } from './separate-calls.ts'
+import { type CheckedCall, SeparateCheck } from './separate-check.ts'
 import { TransactionAttempt } from './transaction-attempt.ts'
 import type { TransactionKey } from './transaction-key.ts'
 import type { KeyTurn } from './turns.ts'
 
-export type TransactionCall = CallLimits & {
+export type TransactionCall = CheckedCall & {
   readonly decide: (transaction: Transaction) => unknown
   readonly options: CallOptions
   readonly schema: ValueSchema | undefined
   readonly steps: CallSteps
   readonly turn: KeyTurn
 }
+
+type CommitResult = 'committed' | 'repeat' | 'outdated'
 
 /** Runs one call. See `Bucket.transaction`. @throws BAD_TIMEOUT, ABORTED */
 export function runTransaction(request: TransactionCall): Promise<unknown> {
@@ -44,6 +50,9 @@ class TransactionRun {
   /** The most keys that an attempt has asked for, and whether the latest attempt has raised that number. */
   #keysMax = 0
   #hasAdvanced = false
+  #runs = 0
+  /** Defined once a run has written a key after a separate read. */
+  #check: SeparateCheck | undefined
 
   constructor(request: TransactionCall) {
     this.#request = request
@@ -53,36 +62,76 @@ class TransactionRun {
 
   start(): Promise<unknown> {
     this.#loop.calls.add(this.#call)
-    void this.#loop.run({ keys: [], attempt: () => this.#attempt(), hasAdvanced: () => this.#hasAdvanced })
+    void this.#loop.run({
+      keys: [],
+      attempt: () => this.#attempt(),
+      hasAdvanced: () => this.#hasAdvanced,
+      onEnd: () => this.#check?.end(),
+    })
     return this.#call.result
   }
 
   /** Returns the call if it needs another attempt. */
   async #attempt(): Promise<readonly RetriedCall[]> {
-    const { decide, schema, options, turn } = this.#request
+    const { bucket, decide, schema, options } = this.#request
     const [call, prefetcher] = [this.#call, this.#prefetcher]
     const send = (operations: readonly OperationOrCheck[]): Promise<Committed> =>
       this.#send(operations).catch((error: unknown) => Promise.reject(call.errorOfRequest(error)))
-    const attempt = new TransactionAttempt({ call, prefetcher, schema, options, send })
+    const integers = new LongIntegers()
+    const separate = new SeparateCalls(bucket, integers)
+    const attempt = new TransactionAttempt({ call, prefetcher, separate, integers, schema, options, send })
+    const beganMs = awakeNow()
+    this.#runs++
     try {
       // A function that loses its turn continues like a first attempt, whose commit finds any conflict.
       const result = await this.#loop.waitForFunction(call, attempt.run(decide))
       if (result === unfinished) return []
-      const [updated, blind] = [keysOf(attempt.updated), keysOf(attempt.blindlyWritten)]
-      if (updated.length + blind.length > 0) {
-        // Otherwise a stream of increments could keep a call that reads their counter from ever ending.
-        turn.yieldTo(blind)
-        await this.#loop.waitForTurn()
-        if (!turn.claim(updated)) return this.#repeat(attempt)
-        await attempt.commit()
-      }
+      const { separatelyRead } = attempt
+      const commit =
+        separatelyRead.length === 0 ? this.#commit(attempt) : this.#commitChecked(attempt, separatelyRead, beganMs)
+      if ((await commit) !== 'committed') return this.#repeat(attempt)
       call.resolve(result)
       return []
     } catch (error) {
       if (attempt.conflict === undefined) throw error
       if (!call.isSettled) this.#claimAfter(attempt.conflict, keysOf(attempt.updated))
       return this.#repeat(attempt)
+    } finally {
+      separate.close()
     }
+  }
+
+  /** Commits an attempt in its turn. It is `outdated` if one of the `checked` separate reads is. */
+  async #commit(attempt: TransactionAttempt, checked?: readonly TransactionKey[]): Promise<CommitResult> {
+    const { bucket, turn } = this.#request
+    const [updated, blind] = [keysOf(attempt.updated), keysOf(attempt.blindlyWritten)]
+    if (updated.length + blind.length === 0) return 'committed'
+    // For the function of an enclosing transaction, this commit is a separate write.
+    for (const outer of SeparateCalls.around(bucket)) for (const key of [...updated, ...blind]) outer.recordWrite(key)
+    // Otherwise a stream of increments could keep a call that reads their counter from ever ending.
+    turn.yieldTo(blind)
+    await this.#loop.waitForTurn()
+    if (!turn.claim(updated)) return 'repeat'
+    return (await attempt.commit(checked)) ? 'committed' : 'outdated'
+  }
+
+  /** Commits an attempt that has written keys after a separate read. See separate-check.ts. */
+  async #commitChecked(
+    attempt: TransactionAttempt,
+    separatelyRead: readonly TransactionKey[],
+    beganMs: number,
+  ): Promise<CommitResult> {
+    this.#check ??= new SeparateCheck(this.#request, this.#call)
+    const check = this.#check
+    const checked = check.select(separatelyRead, this.#runs)
+    const keys = keysOf(checked)
+    const result = check.claim(keys) ? await this.#commit(attempt, checked) : 'outdated'
+    if (result === 'committed' && checked.length > 0) check.recordCommit()
+    if (result !== 'outdated') return result
+    // Other calls must not wait for a call that waits for its check.
+    this.#request.turn.leave()
+    if ((await check.waitForRepeat(keys, awakeNow() - beganMs)) || this.#call.isSettled) return 'repeat'
+    return await this.#commit(attempt)
   }
 
   #repeat({ requested }: TransactionAttempt): readonly RetriedCall[] {

@@ -1,8 +1,11 @@
 /** Turns the new value of a key into a write that keeps its expiry, and applies only to what was read. */
 import { lastExpiryOf } from '../../../base/key-state.ts'
-import { type FoundValues, type PlainValue, textOfContext } from '../results.ts'
-import type { ExpiryOptions, PutOptions, ResolveOptions, StoredValue, Value } from '../store.ts'
-import { encodeReplacement, encodeValue } from '../value-encoding.ts'
+import { DefaultType } from '../../../model/versions/content-types.ts'
+import type { LongIntegers } from '../long-integers.ts'
+import { type FoundValues, isStoredValue, type PlainValue, textOfContext } from '../results.ts'
+import type { ExpiryOptions, Key, PutOptions, ResolveOptions, StoredValue, Value } from '../store.ts'
+import { formOfStored } from '../value-decoding.ts'
+import { contentTypeOf, encodeReplacement, encodeValue } from '../value-encoding.ts'
 
 /** A put, or a delete if `value` is undefined. */
 export type Replacement = { readonly value: Uint8Array | undefined; readonly options: PutOptions }
@@ -25,15 +28,17 @@ export function stateOf({ receipt, values, etag, context }: FoundValues): Update
   return { values, expiry, guard: values.length === 0 ? { ifNoneMatch: '*' } : { ifMatch: etag! } }
 }
 
+/** What a function has seen of a key. `winner` is the first of its values. */
+type Seen = { readonly key: Key; readonly winner: StoredValue | undefined; readonly integers: LongIntegers }
+
 /**
- * Returns the write that replaces the values of a key by `next`, and the state after it. `winner`
- * is the first of those values.
+ * Returns the write that replaces the values of a key by `next`, and the state after it.
  *
- * @throws BAD_REQUEST if `next` cannot be stored
+ * @throws BAD_REQUEST if `next` cannot be stored, and INTEGER_OVERFLOW if it would lose digits
  */
 export function replace(
   state: UpdateKeyState,
-  winner: StoredValue | undefined,
+  { key, winner, integers }: Seen,
   next: Value,
   options: ResolveOptions,
 ): { write: Replacement; state: UpdateKeyState } {
@@ -41,13 +46,17 @@ export function replace(
   const { value: bytes, contentType } =
     givenType === undefined ? encodeReplacement(next, winner) : { value: encodeValue(next), contentType: givenType }
   // The application may reuse its bytes while the functions of later calls run.
-  const value = new Uint8Array(bytes)
+  const value = new Uint8Array(integers.restore(key, bytes, isJson(next)))
   const expiry = (ttlMs ?? expiresAtMs) === undefined ? state.expiry : ({ ttlMs, expiresAtMs } as ExpiryOptions)
   return {
     write: { value, options: { w, durability, ...expiry, contentType, ...state.guard } },
     state: { values: [{ value, contentType, expiresAtMs: undefined }], expiry, guard: {} },
   }
 }
+
+/** Whether a value is a number or another parsed one, as opposed to a text with the application's own digits. */
+const isJson = (next: Value): boolean =>
+  isStoredValue(next) ? formOfStored(next) === 'json' : contentTypeOf(next) === DefaultType.json
 
 /** Like `replace`, for a delete. */
 export function remove(

@@ -15,6 +15,7 @@ import { SunwiseError } from '../../../base/errors.ts'
 import type { CallSteps } from '../back-pressure/queued-transport.ts'
 import { awakeNow, limitOf } from '../back-pressure/time-limit.ts'
 import { quotedKey } from '../key-bytes.ts'
+import { LongIntegers } from '../long-integers.ts'
 import { isPromise } from '../maybe-async.ts'
 import { writeRequestOf } from '../operations.ts'
 import { entryOf, type FoundValues, type TransportWriteResponse, ValueResult, writtenOf } from '../results.ts'
@@ -73,6 +74,8 @@ type Decision = {
 export class Updates {
   /** Its transactions take the same turns. */
   readonly turns = new TurnQueues()
+  /** The turns of transactions that check a separate read (separate-check.ts). */
+  readonly checkedTurns = new TurnQueues()
   /** By `idOfKey`. Only keys with calls in progress have a queue. */
   readonly #queues = new Map<string, UpdateQueue>()
 
@@ -162,6 +165,8 @@ class UpdateQueue {
       if (!isFirst && (awakeNow() >= endMs || bytes >= sharedUpdatesBytesMax)) break
       try {
         const values = state.values.map((value) => new ValueResult(key, value))
+        const integers = new LongIntegers()
+        for (const { value } of values) integers.watch(value)
         const work = caller.runInAsyncScope(() => next(values))
         const value = isPromise(work)
           ? await (isFirst ? this.#waitInTurn(call, work) : call.waitFor(work, endMs))
@@ -171,7 +176,8 @@ class UpdateQueue {
           decisions.push({ call })
           continue
         }
-        const replaced = value === null ? remove(state, options) : replace(state, values[0], value, options)
+        const seen = { key, winner: values[0], integers }
+        const replaced = value === null ? remove(state, options) : replace(state, seen, value, options)
         decisions.push({ call, write: replaced.write })
         state = replaced.state
         bytes += replaced.write.value?.length ?? 0
