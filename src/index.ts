@@ -293,13 +293,13 @@ class InProcessStore extends LocalBucket implements Store<SyncReads> {
   }
 
   /**
-   * Closes the store, after it has served the requests that wait. Everything acknowledged is then
-   * on stable storage, or removed if the store is temporary.
+   * Closes the store, after the calls that wait and all writes have ended. Everything acknowledged is
+   * then on stable storage, or removed if the store is temporary.
    */
   close(): Promise<void> {
     return tracePromise(newTrace('close'), (trace) => {
       recordAttempts(trace, this.nodeId)
-      return this.#state.queues.close(() => this.#embedded.close())
+      return this.#state.queues.close(() => this.#embedded.close(), { servesReads: true })
     })
   }
 

@@ -291,7 +291,6 @@ test('Writes with the same context become siblings, and a write that saw both re
   assert.equal(second.siblings, 2)
   const both = (await store.get('cart'))!
   assert.deepEqual(textsOf(both), ['left', 'right'])
-  assert.deepEqual(store.getSync('cart'), both.values[0]!.value)
   const merged = await store.put('cart', 'merged', { context: both.context })
   assert.equal(merged.siblings, 1)
   assert.deepEqual(textsOf(await store.get('cart')), ['merged'])
@@ -744,6 +743,18 @@ test('A bucket with conflict "lww" keeps one value whatever the contexts', async
   await bucket.put('key', 'left', { context })
   assert.equal((await bucket.put('key', 'right', { context })).siblings, 1)
   assert.equal((await bucket.get('key'))!.values.length, 1)
+  assert.equal(textOf(bucket.getSync('key')), 'right')
+})
+
+test('getSync() and getInto() refuse a key with siblings, until it is resolved', async () => {
+  const key = 'synchronous siblings'
+  const { context } = await store.put(key, 'base')
+  for (const value of ['left', 'right']) await store.put(key, value, { context: context! })
+  const refusal = { code: 'HAS_SIBLINGS', message: /synchronous siblings. has 2 values.*resolve\(/ }
+  assert.throws(() => store.getSync(key), refusal)
+  assert.throws(() => store.getInto(key, new Uint8Array(8)), refusal)
+  await store.resolve<string>(key, (values) => values.sort().join())
+  assert.equal(textOf(store.getSync(key)), 'left,right')
 })
 
 // Opening and closing.
@@ -1047,7 +1058,8 @@ class Modelled {
     const model = this.#keys[index]!
     const entry = await bucket.get(key)
     assert.deepEqual(textsOf(entry), model.versions.map(({ value }) => value).sort())
-    assert.equal(textOf(bucket.getSync(key)), entry?.values[0]?.text())
+    if (model.versions.length > 1) assert.throws(() => bucket.getSync(key), hasCode('HAS_SIBLINGS'))
+    else assert.equal(textOf(bucket.getSync(key)), entry?.text())
     if (entry?.context !== undefined) model.contexts.push({ upTo: this.#writes, except: [], token: entry.context })
   }
 

@@ -177,12 +177,15 @@ class HttpStore extends StoreBucket implements Client {
   async #send(call: Omit<HttpCall, 'isRead' | 'accepted'>, trace: CallTrace): Promise<Buffer> {
     optionsOf.admin.check(call.options)
     const isRead = call.method === 'GET'
-    return (await this.#http.sender.call({ ...call, isRead, accepted: [200, 201, 204] }, trace)).body
+    const { sender, state } = this.#http
+    const send = () => sender.call({ ...call, isRead, accepted: [200, 201, 204] }, trace)
+    state.queues.checkOpen()
+    return (await (isRead ? send() : state.queues.keepOpen(send))).body
   }
 
-  /** Closes all connections. Calls in progress fail with CLOSED. */
+  /** Closes all connections once the writes have ended. Reads that are still in progress fail with CLOSED. */
   close(): Promise<void> {
-    return tracePromise(newTrace('close'), async () => this.#http.close())
+    return tracePromise(newTrace('close'), () => this.#http[Symbol.asyncDispose]())
   }
 
   [Symbol.asyncDispose](): Promise<void> {

@@ -21,7 +21,7 @@ import { type BatchSource, LongBatch } from './batches.ts'
 import { requireSelection } from './conditions.ts'
 import { quotedKey, textOfBytes } from './key-bytes.ts'
 import { ListPages, TimeLimit } from './list-pages.ts'
-import { andThen, type MaybePromise, mapInOrder } from './maybe-async.ts'
+import { andThen, isPromise, type MaybePromise, mapInOrder } from './maybe-async.ts'
 import { jsonOf, operandOf, operationOf, writeRequestOf } from './operations.ts'
 import {
   checkFunction,
@@ -189,7 +189,7 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     optionsOf.get.check(options)
     if (!Array.isArray(keys)) throw new SunwiseError('BAD_REQUEST', 'The keys of getMany are not an array')
     const getAt = (index: number) => new StoreOperation('get', ownKeyOf(keys[index]!), undefined, noOptions)
-    const entries = await this.#runBatch(keys.length, getAt, options, (result, key) => {
+    const entries = await this.#runBatch(this.#transport, keys.length, getAt, options, (result, key) => {
       if ('error' in result) throw result.error
       return entryOf(result.response as FoundValues, key)
     })
@@ -204,7 +204,10 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
       // The application may reuse its key and its options while an asynchronous schema runs.
       const [own, ownOptions] = [ownKeyOf(key), { ...options }]
       const checked = this.#schema.checkWrite(own, value, ownOptions)
-      return Promise.resolve(andThen(checked, (stored) => this.#put(own, stored, ownOptions)))
+      if (!isPromise(checked)) return this.#put(own, checked, ownOptions)
+      // If the store is closed, that is the error of the call.
+      checked.catch(() => {})
+      return this.#transport.keepOpen(async (transport) => this.#put(own, await checked, ownOptions, transport))
     } catch (error) {
       return Promise.reject(error)
     }
@@ -318,10 +321,18 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
   ): Promise<BatchResult[]> {
     optionsOf.batch.check(options)
     if (!Array.isArray(operations)) throw new SunwiseError('BAD_REQUEST', 'The operations of a batch are not an array')
-    const results = await andThen(this.#checkedOperations(operations, options), (checked) => {
-      const operationAt = (index: number, isDelayed?: boolean) => operationOf(checked[index]!, isDelayed)
-      return this.#runBatch(checked.length, operationAt, { ...options, needsAllResults }, resultOfOperation)
-    })
+    const results = await this.#transport.keepOpen((transport) =>
+      andThen(this.#checkedOperations(operations, options), (checked) => {
+        const operationAt = (index: number, isDelayed?: boolean) => operationOf(checked[index]!, isDelayed)
+        return this.#runBatch(
+          transport,
+          checked.length,
+          operationAt,
+          { ...options, needsAllResults },
+          resultOfOperation,
+        )
+      }),
+    )
     if (this.#schema === undefined) return results
     for (const [index, { entry }] of results.entries()) {
       try {
@@ -365,8 +376,10 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
   ): Promise<BatchResult[]> {
     optionsOf.transaction.check(options)
     checkTransaction(checks, operations as readonly BatchOperation[])
-    const results = await andThen(this.#checkedOperations(operations, options), (checked) =>
-      this.#transact(checks, checked, options),
+    const results = await this.#transport.keepOpen((transport) =>
+      andThen(this.#checkedOperations(operations, options), (checked) =>
+        this.#transact(transport, checks, checked, options),
+      ),
     )
     try {
       await mapInOrder(results, ({ entry }) => this.#checked(entry, options))
@@ -381,15 +394,19 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     if (this.#needsTrace()) return this.#traced('clear', [options])
     optionsOf.clear.check(options)
     requireSelection(options)
+    return await this.#transport.keepOpen((transport) => this.#clear(transport, options))
+  }
+
+  async #clear(transport: QueuedTransport, options: ClearOptions): Promise<number> {
     const { all: _all, w: _w, durability: _durability, ...read } = options
-    const pages = new ListPages(this.#transport, { ...read, values: false })
+    const pages = new ListPages(transport, { ...read, values: false })
     const time = new TimeLimit(options.timeoutMs)
     let deleted = 0
     const deleteKeys = async (keys: Page['keys']): Promise<void> => {
       const deleteAt = (index: number) => new StoreOperation('delete', keys[index]!.key, undefined, noOptions)
       const limits = { ...options, ...time.forRequest() }
       const errors: SunwiseError[] = []
-      for (const result of await this.#runBatch(keys.length, deleteAt, limits, unchanged)) {
+      for (const result of await this.#runBatch(transport, keys.length, deleteAt, limits, unchanged)) {
         if ('error' in result) errors.push(result.error)
       }
       // The count ignores `existed`, which is false if the client has repeated a delete that had
@@ -533,17 +550,15 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     for (const { op, key } of operations) if (op !== 'get' && op !== 'check') this.#recordWrite(key)
   }
 
-  #put(key: Key, value: Value, options: PutOptions): Promise<PutResult> {
-    return this.#write(
-      'put',
-      key,
-      encodeValue(value),
-      writeRequestOf(options, contentTypeOf(value)),
-      writtenOf,
-    ) as Promise<PutResult>
+  #put(key: Key, value: Value, options: PutOptions, transport = this.#transport): Promise<PutResult> {
+    const bytes = encodeValue(value)
+    const request = writeRequestOf(options, contentTypeOf(value))
+    this.#recordWrite(key)
+    return transport.write('put', key, bytes, request, writtenOf) as Promise<PutResult>
   }
 
   async #transact(
+    transport: QueuedTransport,
     checks: readonly Check[],
     operations: readonly BatchOperation[],
     options: TransactionOptions,
@@ -561,7 +576,7 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     const request = { timeoutMs, signal, idempotencyKey: checkIdempotencyKey(options.idempotencyKey) }
     const sent = parts.map(({ operation }) => operation)
     this.#recordWrites(sent)
-    const results = await this.#transport.transaction(sent, request).catch((error: unknown) => {
+    const results = await transport.transaction(sent, request).catch((error: unknown) => {
       throw error instanceof SunwiseError ? errorOfTransaction(error, parts) : error
     })
     return results.flatMap((result, index) =>
@@ -630,6 +645,7 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
   }
 
   #runBatch<Result>(
+    transport: QueuedTransport,
     length: number,
     operationAt: BatchSource['operationAt'],
     options: BatchOptions & { readonly needsAllResults?: boolean },
@@ -638,7 +654,6 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     const { r, w, durability, timeoutMs, signal, needsAllResults = false } = options
     if (timeoutMs !== undefined) checkTimeout(timeoutMs)
     const report = degradedReporterOf(options)
-    const transport = this.#transport
     const source: BatchSource = {
       length,
       operationAt,
@@ -648,7 +663,8 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
       },
       sendAlone: async ({ key, value, write }, limit) => {
         const request = { ...write, w, durability, signal, ...limit }
-        return { op: 'put', response: await this.#write('put', key, value, request, unchanged) }
+        this.#recordWrite(key)
+        return { op: 'put', response: await transport.write('put', key, value, request, unchanged) }
       },
     }
     const runs = SeparateCalls.around(this.#identity)

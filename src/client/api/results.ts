@@ -125,11 +125,11 @@ export class KeyResult implements ListedKey {
   }
 }
 
-function throwSiblings(key: Key, count: number): never {
+export function throwSiblings(key: Key, count: number): never {
   throw new SunwiseError(
     'HAS_SIBLINGS',
     `The key ${quotedKey(key)} has ${count} values (siblings), because it was written concurrently. ` +
-      'Read them all from entry.values, or replace them with resolve(key, (values) => next)',
+      'Read them all with get, from entry.values, or replace them with resolve(key, (values) => next)',
   )
 }
 

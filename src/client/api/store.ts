@@ -93,7 +93,10 @@ export interface Store<Extra = unknown> extends AvailableBucket, AsyncDisposable
    */
   deleteBucket(name: string, options?: CallOptions): Promise<void>
 
-  /** Closes the store. Later calls reject with CLOSED. */
+  /**
+   * Closes the store. Later calls reject with CLOSED. Writes that have begun end first, within their
+   * time limits, so a store that does not respond delays this by at most one time limit.
+   */
   close(): Promise<void>
 }
 
@@ -228,6 +231,7 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
    *
    * @throws NEEDS_STRONG_BUCKET in any other kind of bucket
    * @throws BAD_REQUEST if `next` is a generator
+   * @throws INTEGER_OVERFLOW if the result has a number to which two stored integers were rounded
    */
   update<Old extends Content = Content>(
     key: Key,
@@ -260,6 +264,7 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
    * @returns the resulting entry
    * @throws NEEDS_STRONG_BUCKET in a merging bucket
    * @throws BAD_REQUEST if `next` is a generator
+   * @throws INTEGER_OVERFLOW if the result has a number to which two stored integers were rounded
    */
   resolve<Old extends Content = Content>(
     key: Key,
@@ -288,7 +293,7 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
    * If an operation fails, the others still run, and the call then rejects with the code of a failed
    * one. The `outcome` is that of the whole batch: `unknown` if a failed write may have applied,
    * else `partial` if another write has applied, else `none`. `extra.results` has a `BatchResult`
-   * for each operation, unless an invalid argument has kept the batch from starting.
+   * for each operation, unless an argument is invalid or the store was closed before the call.
    */
   batch<const Kinds extends OperationKinds>(
     operations: OperationsOf<Kinds, BatchOperation<Input>>,
@@ -311,6 +316,8 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
    *
    * Read through `transaction`, write through it, and await everything. A function that writes a key
    * that it has read with a separate call may run until its time limit, and repeats that write.
+   * If it writes a key that it has read with a separate `get` or `getMany`, the commit checks that
+   * version too, but only for up to 16 runs and half of the time limit.
    *
    * The function sees one consistent state, and its own writes. It can run several times, so it
    * should have no other effects. If it throws, the call rejects with that error and changes nothing.
@@ -333,6 +340,7 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
    * @throws CROSS_SLOT if two keys have different tags
    * @throws REQUEST_TOO_LARGE if it uses more than 256 keys, or writes more than 4 MiB
    * @throws RESPONSE_LIMIT if the values that it reads at once exceed 8 MiB
+   * @throws INTEGER_OVERFLOW if it writes a number to which two stored integers were rounded
    * @throws BAD_REQUEST if the function returns before its work with `transaction` has ended, or
    *   is a generator
    */
@@ -505,9 +513,9 @@ export type Key = string | BytesLike
  *   the content type `application/json`
  *
  * Values that JSON cannot represent are refused with BAD_REQUEST, at any depth: undefined,
- * functions, NaN, nested bytes, and objects such as Map, Set and Promise. There are two exceptions.
- * A property that is undefined is left out. An object with `toJSON`, such as a Date, is stored as
- * the result of that method.
+ * functions, NaN, nested bytes, instances with only private fields, and objects such as Map, Set and
+ * Promise. There are two exceptions. A property that is undefined is left out. An object with
+ * `toJSON`, such as a Date, is stored as the result of that method.
  */
 export type Value = string | BytesLike | number | boolean | object | null
 

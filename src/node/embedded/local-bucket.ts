@@ -29,10 +29,10 @@ export class LocalBucket<Content = unknown, Input = InputOf<Content>> extends St
   }
 
   /**
-   * Returns a copy of a key's value, or undefined if it has none. Of siblings it returns the
-   * winner. If the key is not in memory, the call blocks the thread while it reads the disk.
-   * A schema does not check these bytes.
+   * Returns a copy of a key's value, or undefined if it has none. If the key is not in memory, the
+   * call blocks the thread while it reads the disk. A schema does not check these bytes.
    *
+   * @throws HAS_SIBLINGS if the key has several values
    * @throws SHARD_UNAVAILABLE while the key's shard recovers, and NOT_RESIDENT if only other nodes
    *   of the cluster hold the key
    */
@@ -45,7 +45,7 @@ export class LocalBucket<Content = unknown, Input = InputOf<Content>> extends St
     const keyBytes = borrowedKeyBytes(key)
     const bytes = keyBytes.length
     checkKeyBytes(bytes)
-    const value = this.#embedded.parts.reads.get(bucket.id, keyBytes, bytes)
+    const value = this.#embedded.parts.reads.get(bucket, keyBytes, bytes)
     this.#count(bucket, keyBytes, bytes, value === undefined ? 0 : value.length)
     return value
   }
@@ -66,7 +66,7 @@ export class LocalBucket<Content = unknown, Input = InputOf<Content>> extends St
     const keyBytes = borrowedKeyBytes(key)
     const bytes = keyBytes.length
     checkKeyBytes(bytes)
-    const length = this.#embedded.parts.reads.getInto(bucket.id, keyBytes, bytes, target)
+    const length = this.#embedded.parts.reads.getInto(bucket, keyBytes, bytes, target)
     this.#count(bucket, keyBytes, bytes, Math.max(0, length))
     return length
   }

@@ -9,13 +9,17 @@ import { wordViewOf } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { type HashSeed, KeyHash } from '../../base/hashing/key-hash.ts'
 import { mergedVersions } from '../../buckets/merging/values.ts'
+import { throwSiblings } from '../../client/api/results.ts'
 import { ReadResult } from '../../engine/storage/memory/memtable-reader.ts'
 import { decodeRecord } from '../../engine/storage/record.ts'
 import type { KeyReader } from '../../engine/storage/shard-reader.ts'
+import type { ResolvedBucket } from '../../model/requests.ts'
 import { partitionOfSlot, shardOfPartition, slotOfKey } from '../../model/slots.ts'
 import { withoutIndex } from '../../model/versions/collection-format.ts'
 import { mergingContentType } from '../../model/versions/content-types.ts'
-import { liveVersions, winnerFirst } from '../../model/versions/version-set.ts'
+import { returnedVersions } from '../../model/versions/version-set.ts'
+
+export type ReadBucket = Pick<ResolvedBucket, 'id' | 'conflict'>
 
 export type LocalReadsOptions = {
   readonly shards: number
@@ -63,13 +67,14 @@ export class LocalReads {
   }
 
   /**
-   * Returns the value of a key as fresh bytes, or undefined if it has none. Of siblings it returns
-   * the winner. The key is the first `keyBytes` bytes of `key`.
+   * Returns the value of a key as fresh bytes, or undefined if it has none. The key is the first
+   * `keyBytes` bytes of `key`.
    *
    * @throws SHARD_UNAVAILABLE while the shard recovers; OVERLOADED if a writer changes the key all
-   * the time; NOT_RESIDENT if only the shard thread can read the key.
+   * the time; NOT_RESIDENT if only the shard thread can read the key; HAS_SIBLINGS.
    */
-  get(bucketId: number, key: Uint8Array, keyBytes: number): Uint8Array | undefined {
+  get(bucket: ReadBucket, key: Uint8Array, keyBytes: number): Uint8Array | undefined {
+    const bucketId = bucket.id
     this.#locate(bucketId, key, keyBytes)
     for (let round = 0; ; round++) {
       this.#waitFor(round)
@@ -90,7 +95,7 @@ export class LocalReads {
         return new Uint8Array(this.#slab.buffer, at, result)
       }
       if (result === ReadResult.absent) return undefined
-      if (result === ReadResult.special) return this.#getSpecial(bucketId, key, keyBytes)
+      if (result === ReadResult.special) return this.#getSpecial(bucket, key, keyBytes)
       if (result === ReadResult.tooSmall) {
         const needed = this.#reader!.neededBytes
         if (needed > slabValueBytesMax) {
@@ -111,9 +116,10 @@ export class LocalReads {
    * Copies the value of a key into `into` and returns its length. Returns -1 if the key has no
    * value, and `-2 - length` if `into` is too small for `length` bytes.
    *
-   * @throws SHARD_UNAVAILABLE, OVERLOADED, NOT_RESIDENT as `get`.
+   * @throws SHARD_UNAVAILABLE, OVERLOADED, NOT_RESIDENT, HAS_SIBLINGS as `get`.
    */
-  getInto(bucketId: number, key: Uint8Array, keyBytes: number, into: Uint8Array): number {
+  getInto(bucket: ReadBucket, key: Uint8Array, keyBytes: number, into: Uint8Array): number {
+    const bucketId = bucket.id
     this.#locate(bucketId, key, keyBytes)
     if (into !== this.#into) {
       this.#into = into
@@ -133,7 +139,7 @@ export class LocalReads {
     )
     if (result >= 0 || result === ReadResult.absent) return result
     if (result === ReadResult.tooSmall) return -2 - this.#reader!.neededBytes
-    const value = this.get(bucketId, key, keyBytes)
+    const value = this.get(bucket, key, keyBytes)
     if (value === undefined) return -1
     if (value.length > into.length) return -2 - value.length
     into.set(value)
@@ -164,18 +170,18 @@ export class LocalReads {
   }
 
   /** Reads a key that is not a plain value, such as one with siblings, by decoding its record. */
-  #getSpecial(bucketId: number, key: Uint8Array, keyBytes: number): Uint8Array | undefined {
+  #getSpecial(bucket: ReadBucket, key: Uint8Array, keyBytes: number): Uint8Array | undefined {
     const reader = this.#reader!
     for (let round = 0; ; round++) {
       this.#waitFor(round)
-      const result = reader.readRecord(this.#partition, this.#hash.low, bucketId, key, 0, keyBytes, this.#record)
+      const result = reader.readRecord(this.#partition, this.#hash.low, bucket.id, key, 0, keyBytes, this.#record)
       if (result > 0) {
         const set = decodeRecord(this.#recordBytes, this.#record, 0)
         if (set.versions.some(({ contentType }) => contentType === mergingContentType))
           return mergedVersions(set, this.#options.epochMs())?.[0]?.value
-        const live = liveVersions(set, this.#options.epochMs())
-        const winner = live.length > 1 ? winnerFirst(live, reader.actors)[0] : live[0]
-        return winner && withoutIndex(winner.contentType, winner.value)
+        const values = returnedVersions(set, this.#options.epochMs(), reader.actors, bucket.conflict === 'lww')
+        if (values.length > 1) throwSiblings(key.subarray(0, keyBytes), values.length)
+        return values[0] && withoutIndex(values[0].contentType, values[0].value)
       }
       if (result === ReadResult.absent) return undefined
       if (result === ReadResult.tooSmall) {

@@ -7,7 +7,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import { replicasInWord, type SharedReplicaMap } from '../../cluster/replica/shared-replica-map.ts'
 import type { KeyReader } from '../../engine/storage/shard-reader.ts'
 import { partitionOfSlot, shardOfPartition, slotOfKey } from '../../model/slots.ts'
-import type { LocalReads } from './local-reads.ts'
+import type { LocalReads, ReadBucket } from './local-reads.ts'
 
 export type MemberReadsOptions = {
   readonly reads: Pick<LocalReads, 'get' | 'getInto'>
@@ -24,21 +24,21 @@ export class MemberReads {
   }
 
   /** As `LocalReads.get`. @throws NOT_RESIDENT also if other nodes must be queried */
-  get(bucketId: number, key: Uint8Array, keyBytes: number): Uint8Array | undefined {
+  get(bucket: ReadBucket, key: Uint8Array, keyBytes: number): Uint8Array | undefined {
     const partition = partitionOfSlot(slotOfKey(key, 0, keyBytes))
     for (;;) {
       const mapWord = this.#mapWordOf(partition)
-      const value = this.#options.reads.get(bucketId, key, keyBytes)
+      const value = this.#options.reads.get(bucket, key, keyBytes)
       if (this.#options.sharedReplicaMap.at(partition) === mapWord) return value
     }
   }
 
   /** As `LocalReads.getInto`. @throws NOT_RESIDENT also if other nodes must be queried */
-  getInto(bucketId: number, key: Uint8Array, keyBytes: number, into: Uint8Array): number {
+  getInto(bucket: ReadBucket, key: Uint8Array, keyBytes: number, into: Uint8Array): number {
     const partition = partitionOfSlot(slotOfKey(key, 0, keyBytes))
     for (;;) {
       const mapWord = this.#mapWordOf(partition)
-      const result = this.#options.reads.getInto(bucketId, key, keyBytes, into)
+      const result = this.#options.reads.getInto(bucket, key, keyBytes, into)
       if (this.#options.sharedReplicaMap.at(partition) === mapWord) return result
     }
   }

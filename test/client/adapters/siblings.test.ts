@@ -7,7 +7,7 @@ import { unstorageDriver } from '../../../src/client/adapters/unstorage.ts'
 import { open } from '../../../src/index.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 
-test('The cache adapters and the reads without a promise return the winner of siblings (slow)', async (t) => {
+test('The cache adapters return the winner of siblings (slow)', async (t) => {
   await using store = await open({ dir: temporaryDirectory(t), shards: 1, durability: 'os' })
   const [keyv, driver] = [keyvAdapter(store), unstorageDriver(store)]
   const next = new (incrementalCacheHandler(store))({})
@@ -30,6 +30,4 @@ test('The cache adapters and the reads without a promise return the winner of si
   assert.equal((await driver.getMeta('key'))!.size, 5)
   await next.revalidateTag('other')
   assert.deepEqual((await next.get('key', {})).value, page)
-  assert.deepEqual(store.getSync('unstorage:key'), new TextEncoder().encode('value'))
-  assert.equal(store.getInto('unstorage:key', new Uint8Array(8)), 5)
 })

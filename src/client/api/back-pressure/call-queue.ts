@@ -37,6 +37,8 @@ import { type KeyOrder, type Progress, partitionOf, type Subject, WaitingCall } 
 export interface QueueGroup {
   /** Number of queues with requests in flight. */
   busyQueues: number
+  /** When the store has last served a request of any queue, in awake time. */
+  servedAtMs: number
   /** Counts the memory of a waiting call, whose keys and values have `bytes`. @throws OVERLOADED */
   reserve(bytes: number): void
   release(bytes: number): void
@@ -116,6 +118,13 @@ export class CallQueue {
 
   get hasWaitingCalls(): boolean {
     return this.#waiting.size + this.#held.size > 0
+  }
+
+  /** Whether a call waits, or a request is in flight. */
+  get hasCalls(): boolean {
+    return (
+      this.hasWaitingCalls || this.#window.used > 0 || this.#blockages.values().some(({ requests }) => requests > 0)
+    )
   }
 
   get isIdle(): boolean {
@@ -244,6 +253,7 @@ export class CallQueue {
     const isServed = error === undefined || (error.status < 500 && !isCallersFault(error))
     if (blockage === undefined) this.#leaveWindow(sent, nowMs)
     if (isServed) {
+      this.#group.servedAtMs = nowMs
       if (nowMs - flight.sentAtMs < this.#window.lateMs) this.#promptAtMs = Math.max(this.#promptAtMs, flight.sentAtMs)
       if (limitMs !== undefined) this.#window.recordResponse(flight, limitMs, nowMs)
       else this.#window.recordThroughput(flight, Limits.timeoutMsDefault, nowMs)

@@ -6,6 +6,7 @@
 
 import type { SunwiseError } from '../../../base/errors.ts'
 import { pooledCopyOf } from '../../../base/memory/byte-pool.ts'
+import type { MaybePromise } from '../maybe-async.ts'
 import type { FoundValues, TransportWriteResponse } from '../results.ts'
 import type { BatchOptions, CallOptions, GetOptions, Key } from '../store.ts'
 import { ownKeyOf } from '../to-bytes.ts'
@@ -61,6 +62,8 @@ export class QueuedTransport implements Transport {
   readonly timeoutMs: number | undefined
   /** See own-queues.ts. */
   readonly isUrgent: boolean
+  /** Whether this transport serves one call of `keepOpen`, which has begun before any `close`. */
+  #isAdmitted = false
 
   /** Transports with the same `name` share their queues. */
   constructor(
@@ -165,6 +168,13 @@ export class QueuedTransport implements Transport {
     return this.#transport.watch(request)
   }
 
+  /** Runs a call of several steps, with a transport that still takes its requests while the store closes. */
+  keepOpen<Result>(run: (transport: QueuedTransport) => MaybePromise<Result>): Promise<Result> {
+    const own = new QueuedTransport(this.#transport, this.#store, this.#name, this.timeoutMs, this.isUrgent)
+    own.#isAdmitted = true
+    return this.#store.keepOpen(() => run(own))
+  }
+
   /** Runs a call of `update` or `resolve` in its turn among the writes. */
   update<Result>(key: Key, limits: CallOptions & Levels, run: (steps: CallSteps) => Promise<Result>): Promise<Result> {
     const { writes } = this.#queuesFor(limits)
@@ -193,6 +203,7 @@ export class QueuedTransport implements Transport {
     let hasHadTurn = key !== undefined
     // It may now wait for other calls that change its keys.
     this.#store.reserve(bytes)
+    this.#store.longCalls++
     try {
       return await run({
         defer: (left, operations, send) => {
@@ -207,11 +218,13 @@ export class QueuedTransport implements Transport {
       })
     } finally {
       this.#store.release(bytes)
+      this.#store.longCalls--
     }
   }
 
   #queuesFor(request: CallOptions & Levels): LevelQueues {
-    return this.#store.of(this.#name, this.isUrgent, request)
+    if (!this.#isAdmitted) this.#store.checkOpen()
+    return this.#store.of(this.#name, this.isUrgent, request, this.#limitOf(request))
   }
 
   #limitOf(request: CallOptions): number | undefined {

@@ -8,7 +8,9 @@
 import { SunwiseError } from '../../../base/errors.ts'
 import { Limits } from '../../../config.ts'
 import { sleep } from '../../../os/real-time.ts'
+import type { MaybePromise } from '../maybe-async.ts'
 import { CallQueue, type QueueGroup } from './call-queue.ts'
+import { awakeNow } from './time-limit.ts'
 import { KeyOrder } from './waiting-call.ts'
 
 /** The levels that a call names. They have not been checked yet. */
@@ -48,6 +50,10 @@ class BucketQueues {
     return [...this.#byLevels.values()].flatMap((queues) => Object.values(queues))
   }
 
+  get hasWrites(): boolean {
+    return this.#byLevels.values().some(({ writes }) => writes.hasCalls)
+  }
+
   at({ r, w }: Levels): LevelQueues {
     if (r === undefined && w === undefined) return this.#default
     const name = `${String(r)} ${String(w)}`
@@ -68,18 +74,39 @@ class BucketQueues {
 
 export class StoreQueues implements QueueGroup {
   busyQueues = 0
+  servedAtMs = 0
+  /** Number of calls that may write, and may be between two of their requests. */
+  longCalls = 0
   readonly #byName = new Map<string, BucketQueues>()
   #created = 0
   #bytes = 0
   #isClosed = false
+  /** The longest time limit that a call has had. */
+  #limitMsMax: number = Limits.timeoutMsDefault
 
   /**
-   * Returns the queues with this name, for a call with these levels. Do not keep them while they
-   * are idle. @throws CLOSED
+   * Returns the queues with this name, for a call with these levels and this time limit. Do not keep
+   * them while they are idle.
    */
-  of(name: string, isUrgent: boolean, levels: Levels): LevelQueues {
-    if (this.#isClosed) throw new SunwiseError('CLOSED', 'The store is closed')
+  of(name: string, isUrgent: boolean, levels: Levels, timeoutMs: number | undefined): LevelQueues {
+    if (timeoutMs !== undefined && timeoutMs > this.#limitMsMax) this.#limitMsMax = timeoutMs
     return (this.#byName.get(name) ?? this.#create(name, isUrgent)).at(levels)
+  }
+
+  /** Call this before a call starts. @throws CLOSED */
+  checkOpen(): void {
+    if (this.#isClosed) throw new SunwiseError('CLOSED', 'The store is closed')
+  }
+
+  /** Runs a call that `close` must wait for even while it has no request in a queue. Rejects with CLOSED. */
+  async keepOpen<Result>(call: () => MaybePromise<Result>): Promise<Result> {
+    this.checkOpen()
+    this.longCalls++
+    try {
+      return await call()
+    } finally {
+      this.longCalls--
+    }
   }
 
   reserve(bytes: number): void {
@@ -96,11 +123,21 @@ export class StoreQueues implements QueueGroup {
     this.#bytes -= callBytes + bytes
   }
 
-  /** Refuses further calls. Runs `closeStore` as soon as no call waits, which may be at once. */
-  async close(closeStore: () => Promise<void>): Promise<void> {
+  /**
+   * Refuses further calls. Runs `closeStore` as soon as all writes have ended, which may be at once.
+   * With `servesReads`, the reads that wait are sent first too.
+   *
+   * A call that leaves a queue gets its whole default limit, so a dead store would cost two limits.
+   * Therefore the wait also ends when the store has served nothing for one.
+   */
+  async close(closeStore: () => Promise<void> | void, { servesReads = false } = {}): Promise<void> {
     this.#isClosed = true
-    for (const queues of this.#byName.values()) {
-      while (queues.all.some((queue) => queue.hasWaitingCalls)) await sleep(5)
+    const beganMs = awakeNow()
+    const isBusy = (queues: BucketQueues): boolean =>
+      queues.hasWrites || (servesReads && queues.all.some((queue) => queue.hasWaitingCalls))
+    while (this.longCalls > 0 || this.#byName.values().some(isBusy)) {
+      if (awakeNow() - Math.max(beganMs, this.servedAtMs) >= this.#limitMsMax) break
+      await sleep(5)
     }
     await closeStore()
   }

@@ -12,6 +12,9 @@
  * - Checked calls take turns among themselves, in queues of their own. They wait for the turns of
  *   other calls, but never the other way round. A function may need a pool of the application that
  *   an `update` occupies, so that update must not wait for the function.
+ *
+ * As in retry-loop.ts, a default limit starts again when the queue advances, and after a conflict,
+ * which shows that the store serves another writer. The runs that had a conflict still add up.
  */
 import { Limits } from '../../../config.ts'
 import { awakeNow, deadlineOf, nowFor, onDeadline } from '../back-pressure/time-limit.ts'
@@ -20,22 +23,31 @@ import type { CallLimits, RetriedCall } from './retried-call.ts'
 import { pause } from './retry-loop.ts'
 import type { BucketOfStore } from './separate-calls.ts'
 import type { TransactionKey } from './transaction-key.ts'
-import { KeyTurn, type TurnQueues } from './turns.ts'
+import { KeyTurn, TurnQueues } from './turns.ts'
 
 /**
  * The number of the run that commits without the check. An increment rarely depends on what was
  * read, and a signal may abort the call at any time.
  */
 const lastRun = { usual: 16, withSignal: 3, ofIncrement: 2 } as const
-/** A signal does not reveal its deadline, so the check then delays a call by at most this time. */
-const delayMsMaxWithSignal = 1000
+/** A signal does not reveal its deadline, so all runs must end this soon. That suits a deadline of a second. */
+const runsMsMaxWithSignal = 800
 /** Once the check has ended, the function runs again only if the call has time for this many runs. */
 const spareRunsMin = 4
+
+/** What the checked calls of one store share. */
+export class CheckedTurns extends TurnQueues {
+  /**
+   * Whether the latest call with conflicts has lost them all. Conflicts then extend no time limit,
+   * because the calls for a key that is written constantly would use up their runs one after another.
+   */
+  isFutile = false
+}
 
 export type CheckedCall = CallLimits & {
   readonly bucket: BucketOfStore
   /** The turns of all other calls, and those of the checked ones. */
-  readonly queues: { readonly turns: TurnQueues; readonly checkedTurns: TurnQueues }
+  readonly queues: { readonly turns: TurnQueues; readonly checkedTurns: CheckedTurns }
 }
 
 export class SeparateCheck {
@@ -45,10 +57,12 @@ export class SeparateCheck {
   /** Waits for the other calls, without claiming their keys. */
   #yielding: KeyTurn | undefined
   #conflicts = 0
+  /** The duration of the latest run, and of all that had a conflict. */
+  #runMs = 0
+  #lostMs = 0
   #hasEnded = false
-  /** When a checked call ahead of this one has last committed, in awake time. That restarts a default limit. */
+  /** When the default limit has last started again, in awake time. */
   #advancedAtMs = 0
-  #delayEndMs = Number.POSITIVE_INFINITY
   #stopTimer: (() => void) | undefined
 
   constructor(request: CheckedCall, call: RetriedCall) {
@@ -69,8 +83,9 @@ export class SeparateCheck {
     return this.#turn.claim(keys)
   }
 
-  recordCommit(): void {
-    this.#turn.recordProgress()
+  recordCommit({ wasChecked }: { readonly wasChecked: boolean }): void {
+    if (wasChecked) this.#turn.recordProgress()
+    if (wasChecked || this.#conflicts > 0) this.#request.queues.checkedTurns.isFutile = !wasChecked
   }
 
   /**
@@ -79,7 +94,8 @@ export class SeparateCheck {
    */
   async waitForRepeat(keys: readonly OwnKey[], runMs: number): Promise<boolean> {
     const [call, { bucket, queues, signal }] = [this.#call, this.#request]
-    if (signal !== undefined) this.#delayEndMs = Math.min(this.#delayEndMs, awakeNow() + delayMsMaxWithSignal)
+    this.#runMs = runMs
+    if (this.#turn.wait === undefined) this.#recordConflict()
     this.#stopTimer ??= onDeadline(
       () => this.#onTimer(),
       () => this.end(),
@@ -88,7 +104,7 @@ export class SeparateCheck {
     if (this.#turn.wait !== undefined) {
       await call.waitFor(this.#turn.wait)
       this.#advancedAtMs = this.#turn.advancedAtMs
-    } else if (this.#isActive) await pause(call, runMs, ++this.#conflicts)
+    } else if (this.#isActive) await pause(call, runMs, this.#conflicts, this.#leftMs)
     while (this.#isActive) {
       this.#yielding = new KeyTurn(queues.turns, bucket.name)
       this.#yielding.yieldTo(keys)
@@ -107,16 +123,26 @@ export class SeparateCheck {
     this.#yielding?.leave()
   }
 
+  #recordConflict(): void {
+    this.#conflicts++
+    this.#lostMs += this.#runMs
+    if (this.#request.queues.checkedTurns.isFutile) return
+    this.#advancedAtMs = awakeNow()
+    this.#turn.recordProgress()
+  }
+
   get #isActive(): boolean {
     if (!this.#hasEnded && (this.#call.isSettled || this.#leftMs <= 0)) this.end()
     return !this.#hasEnded
   }
 
   get #leftMs(): number {
-    const { calledAtMs, timeoutMs } = this.#request
+    const { calledAtMs, timeoutMs, signal } = this.#request
     if (this.#turn.wait !== undefined) this.#advancedAtMs = this.#turn.advancedAtMs
-    const endMs = deadlineOf(calledAtMs, timeoutMs, this.#advancedAtMs) - (timeoutMs ?? Limits.timeoutMsDefault) / 2
-    return Math.min(endMs - nowFor(timeoutMs), this.#delayEndMs - awakeNow())
+    const [nowMs, halfMs] = [nowFor(timeoutMs), (timeoutMs ?? Limits.timeoutMsDefault) / 2]
+    const leftMs = deadlineOf(calledAtMs, timeoutMs, this.#advancedAtMs) - halfMs - nowMs
+    if (this.#lostMs >= halfMs) return 0
+    return signal === undefined ? leftMs : Math.min(leftMs, calledAtMs + runsMsMaxWithSignal - this.#runMs - nowMs)
   }
 
   /** Returns the time until the check ends. The wait for the turn must not use up the call's default limit. */

@@ -126,11 +126,12 @@ class TransactionRun {
     const checked = check.select(separatelyRead, this.#runs)
     const keys = keysOf(checked)
     const result = check.claim(keys) ? await this.#commit(attempt, checked) : 'outdated'
-    if (result === 'committed' && checked.length > 0) check.recordCommit()
+    if (result === 'committed') check.recordCommit({ wasChecked: checked.length > 0 })
     if (result !== 'outdated') return result
     // Other calls must not wait for a call that waits for its check.
     this.#request.turn.leave()
     if ((await check.waitForRepeat(keys, awakeNow() - beganMs)) || this.#call.isSettled) return 'repeat'
+    check.recordCommit({ wasChecked: false })
     return await this.#commit(attempt)
   }
 

@@ -25,6 +25,7 @@ import { type CallTrace, recordAttempts } from '../tracing.ts'
 import { type Page, StoreOperation, type Transport, unchanged } from '../transport.ts'
 import { type CallLimits, type CallOwner, checkLimits, RetriedCall, unfinished } from './retried-call.ts'
 import { isConflict, RetryLoop } from './retry-loop.ts'
+import { CheckedTurns } from './separate-check.ts'
 import { idOfKey, KeyTurn, TurnQueues } from './turns.ts'
 import { type Replacement, remove, replace, stateOf } from './update-write.ts'
 
@@ -75,7 +76,7 @@ export class Updates {
   /** Its transactions take the same turns. */
   readonly turns = new TurnQueues()
   /** The turns of transactions that check a separate read (separate-check.ts). */
-  readonly checkedTurns = new TurnQueues()
+  readonly checkedTurns = new CheckedTurns()
   /** By `idOfKey`. Only keys with calls in progress have a queue. */
   readonly #queues = new Map<string, UpdateQueue>()
 

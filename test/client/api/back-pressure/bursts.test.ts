@@ -1,6 +1,7 @@
 /** Bursts on a real store, through the library and the client. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { setTimeout as delay } from 'node:timers/promises'
 import { acquireLock } from '../../../../src/client/adapters/lock.ts'
 import { connect } from '../../../../src/client/connect.ts'
 import { open, type Store } from '../../../../src/index.ts'
@@ -30,11 +31,38 @@ for (const kind of ['library', 'client']) {
   })
 }
 
-test('The library serves waiting calls before it closes, and the client fails them unsent (slow)', async () => {
-  const embedded = await open({ dir: temporaryPath(), http: '127.0.0.1:0', ...small })
-  const client = connect({ endpoints: [embedded.url!] })
-  const keys = Array.from({ length: 2000 }, (_, n) => `k${n}`)
-  await Promise.all([...keys.map((key) => rejectsWith(client.put(key, 'v'), 'CLOSED', 'none')), client.close()])
-  const puts = keys.map((key) => embedded.put(key, 'v'))
-  await Promise.all([...puts, embedded.close(), rejectsWith(embedded.put('late', 'v'), 'CLOSED', 'none')])
+for (const kind of ['library', 'client']) {
+  test(`close() lets the writes end that have begun, and refuses later calls: ${kind} (slow)`, async () => {
+    const dir = temporaryPath()
+    const embedded = await open({ dir, http: '127.0.0.1:0', ...small })
+    const store: Store = kind === 'client' ? connect({ endpoints: [embedded.url!] }) : embedded
+    const strong = store.bucket('strong')
+    const validate = (value: unknown) => delay(20, { value })
+    const typed = store.bucket('strong', { schema: { '~standard': { version: 1, validate } } })
+    const keysOf = (prefix: string): string[] => Array.from({ length: 2001 }, (_, n) => `${prefix}${n}`)
+    await store.put('old', 'v')
+    const writes = Promise.all([
+      ...keysOf('put').map((key) => strong.put(key, 'v')),
+      strong.batch(keysOf('batch').map((key) => ({ op: 'put', key, value: 'v' }))),
+      strong.update('update', () => delay(20, 'v')),
+      strong.transaction((tx) => delay(20).then(() => tx.put('function', 'v'))),
+      typed.put('schema', 'v'),
+      typed.transaction([], [{ op: 'put', key: 'list', value: 'v' }]),
+      store.clear({ prefix: 'old' }),
+    ])
+    const closed = store.close()
+    for (const late of [store.put('late', 'v'), typed.put('late', 'v'), strong.batch([])])
+      await rejectsWith(late, 'CLOSED', 'none')
+    await Promise.all([writes, closed])
+    await embedded.close()
+    await using again = await open({ dir, ...small })
+    assert.equal((await Array.fromAsync(again.bucket('strong').list({ values: false }))).length, 2 * 2001 + 4)
+    assert.equal(await again.has('old'), false)
+  })
+}
+
+test('The library serves the reads that wait before it closes (slow)', async () => {
+  const store = await open({ dir: temporaryPath(), ...small })
+  const pages = Array.from({ length: 200 }, () => store.listPage())
+  await Promise.all([...pages, store.close()])
 })

@@ -478,3 +478,22 @@ test('Back-pressure: under a lasting overload, calls that would miss their turn 
   assert.equal(await patient, 'ok')
   assert.deepEqual(new Set(await Promise.all(calls)), new Set(['ok', 'TIMEOUT none']))
 })
+
+test('close() waits for writes while the store serves some, and for one time limit after that', async (t) => {
+  const store = new HeldStore(t)
+  const bucket = store.bucket()
+  const puts = Promise.allSettled(Array.from({ length: 3 }, (_, index) => bucket.put(`k${index}`, 'v')))
+  let isClosed = false
+  const closed = store.queues.close(() => {
+    isClosed = true
+  })
+  for (const served of [1, 1, 0]) {
+    await store.respond(Limits.timeoutMsDefault - 1, served)
+    await delay(20)
+    assert.equal(isClosed, false)
+  }
+  await store.respond(1, 0)
+  await closed
+  await store.respond(0)
+  await puts
+})
