@@ -2,6 +2,7 @@
 import { SunwiseError } from '../base/errors.ts'
 import type { HttpClient } from '../client/http-client.ts'
 import type { ClusterStatus } from '../cluster/status.ts'
+import { strongBucketName } from '../model/names.ts'
 import type { CommandContext } from './command-context.ts'
 import { formatDuration } from './quantity.ts'
 import { note, print } from './terminal.ts'
@@ -45,3 +46,6 @@ export async function showDone(
   if (context.output === 'json') await print(stream, `${JSON.stringify({ ...fields, elapsedMs })}\n`)
   else note(context.terminal, `${text} in ${formatDuration(elapsedMs)}`)
 }
+
+/** Returns the bucket of Redis database 0, from a list of buckets or a backup. Those of release 0.1 name none. */
+export const redisBucketIn = (document: unknown): string => String((document as Row)['redisBucket'] ?? strongBucketName)

@@ -438,7 +438,7 @@ export function buildProgram(terminal: Terminal, machinery: Machinery, done: (co
     .option('--server-durability', 'use the durability of the server again (default)')
     .option('--ttl <duration>', 'default time to live of values, or none')
     .option('--value-max <size>', 'maximum size of a value')
-    .option('--non-atomic-multi', 'allow a Redis MULTI or RENAME that cannot be atomic, such as one across slots')
+    .option('--non-atomic-multi', 'allow a Redis MULTI, MSET or RENAME that cannot be atomic, as across slots')
     .option('--no-non-atomic-multi', 'refuse such a command (default)')
     .option(
       '--non-exclusive-nx',

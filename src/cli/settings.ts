@@ -14,14 +14,7 @@ import { SunwiseError } from '../base/errors.ts'
 import { suggestionFor } from '../base/suggestion.ts'
 import { secretVariables, withoutSecrets } from '../client/credentials.ts'
 import { ClusterLimits, ConfigDefaults, type KeyPairFiles, Limits, ThreadLimits } from '../config.ts'
-import {
-  bucketNameRule,
-  isBucketName,
-  isMemberName,
-  isSiteName,
-  siteNameRule,
-  strongBucketName,
-} from '../model/names.ts'
+import { bucketNameRule, isBucketName, isMemberName, isSiteName, siteNameRule } from '../model/names.ts'
 import { parsePeerAddress } from '../node/transport/peer-address.ts'
 import { parseAddress, parseBytes } from './quantity.ts'
 
@@ -133,9 +126,9 @@ const rows = {
   },
   redisBucket: {
     argument: '<name>',
-    help: 'bucket of Redis database 0. With a bucket that merges, every site accepts writes, even when isolated',
+    help: 'bucket of Redis database 0, instead of db0, or strong in a store of 0.1. With a bucket that merges, every site accepts writes, even when isolated',
     expected: bucketNameRule,
-    fallback: strongBucketName,
+    fallback: undefined,
     parse: (text) => (isBucketName(text) ? text : undefined),
   },
   tlsCert: {

@@ -28,7 +28,30 @@ import type { Catalog, Done } from '../env.ts'
 export type VersionRange = { readonly oldest: number; readonly newest: number }
 
 /** The cluster versions that this build supports. */
-export const supportedVersions: VersionRange = { oldest: 1, newest: 1 }
+export const supportedVersions: VersionRange = { oldest: 1, newest: 2 }
+
+/** The first cluster version that has each feature. */
+export const firstVersionWith = {
+  /** A store says which bucket is Redis database 0. */
+  redisBucket: 2,
+  /** A strong bucket refuses a Redis `MSET` that cannot be atomic. */
+  atomicMset: 2,
+} as const
+
+/** What changes for clients when a version becomes active. */
+const changesByVersion: Readonly<Record<number, readonly string[]>> = {
+  2: [
+    'A strong bucket refuses a Redis MSET that cannot be atomic, such as one with keys of several slots. ' +
+      'To allow it, run: sunwise bucket create BUCKET --consistency strong --non-atomic-multi',
+  ],
+}
+
+/** Returns what changes for clients when the version rises from `previous` to `next`. */
+export function changesBetween(previous: number, next: number): readonly string[] {
+  return Object.entries(changesByVersion).flatMap(([version, changes]) =>
+    Number(version) > previous && Number(version) <= next ? changes : [],
+  )
+}
 
 /** The versions of a data directory. Both are 0 in a new one. */
 export type DirectoryVersion = { readonly active: number; readonly prepared: number }
@@ -40,6 +63,15 @@ export function versionsText({ oldest, newest }: VersionRange): string {
   return oldest === newest ? `cluster version ${oldest}` : `cluster versions ${oldest} to ${newest}`
 }
 
+/** Returns the error for files of a build that had no cluster version yet, or another form of version 1. */
+export function unreleasedDirectory(what: string): SunwiseError {
+  const advice = 'Export or back up its data with that build, and load it into an empty store: see CHANGELOG.md'
+  return new SunwiseError(
+    'DIRECTORY_UNUSABLE',
+    `Cannot use ${what}: a build from before release 0.1.0 wrote it. ${advice}`,
+  )
+}
+
 /** Returns why a build cannot open a data directory, or undefined if it can. */
 export function unsupportedDirectory(
   directory: string,
@@ -48,6 +80,7 @@ export function unsupportedDirectory(
 ): SunwiseError | undefined {
   const isTooNew = prepared > supported.newest
   if (!isTooNew && active >= supported.oldest) return undefined
+  if (active === 0 && prepared === 0) return unreleasedDirectory(`the data directory "${directory}"`)
   const problem = `it has cluster version ${isTooNew ? prepared : active}, and this build supports ${versionsText(supported)}`
   const advice = isTooNew
     ? 'Start a later release. A node cannot be rolled back after "sunwise cluster upgrade"'

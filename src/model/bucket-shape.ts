@@ -26,7 +26,7 @@ export const bucketPropertiesShape = v.object({
   ttlMs: maybe(integer(1, Limits.ttlMsMax)),
   /** Undefined: the server's default. */
   valueBytesMax: maybe(integer(1, Limits.valueBytesMax)),
-  /** If true, a Redis `MULTI` or `RENAME` that cannot be atomic runs step by step. Otherwise it is refused. */
+  /** If true, a Redis `MULTI`, `MSET` or `RENAME` that cannot be atomic runs step by step, and is not refused. */
   nonAtomicMulti: v.optional(flag, false),
   /** If true, a merging bucket allows Redis `SET NX`, although two clients can both win it. */
   nonExclusiveNx: v.optional(flag, false),

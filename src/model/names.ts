@@ -59,6 +59,8 @@ export function isUserName(name: string): boolean {
 
 export const defaultBucketName = 'default'
 export const strongBucketName = 'strong'
+/** Redis database 0 of a new store. Only Redis clients use it by default, so their FLUSHDB deletes nothing else. */
+export const redisBucketName = 'db0'
 
 /** The buckets that always exist, in the order of their ids. */
 export const builtInBucketNames: readonly string[] = [defaultBucketName, strongBucketName]

@@ -442,4 +442,7 @@ export type BucketAdmin = {
    * The bucket `default` cannot be deleted (CONFLICT).
    */
   delete(name: string, requester: Requester | undefined, done: Callback<undefined>): void
+  /** The store's bucket for Redis database 0. It need not exist. */
+  readonly redisBucket: string
+  setRedisBucket(name: string, requester: Requester | undefined, done: Callback<undefined>): void
 }

@@ -5,6 +5,7 @@
  */
 import { SunwiseError } from '../base/errors.ts'
 import type { EventOf } from '../base/events.ts'
+import { firstVersionWith } from '../cluster/cluster-version.ts'
 import { bucketInForce, withBucket, withBuiltInBuckets, withoutBucket } from '../cluster/topology/buckets.ts'
 import { checkRequester } from '../cluster/topology/requester.ts'
 import {
@@ -66,12 +67,14 @@ export class MetadataRegistry {
 
   /** The metadata as threads use it. Each bucket has the value size limit currently in force. */
   get inForce(): ThreadMetadata {
-    const { buckets, nextBucketId, users, tokens } = this.#stored
+    const { buckets, nextBucketId, redisBucket, users, tokens } = this.#stored
     return {
       buckets: buckets.map((bucket) =>
         bucketInForce(bucket, this.#options.valueBytesMax, this.#stored.replicationFactor),
       ),
       bucketsBelow: nextBucketId,
+      redisBucket,
+      clusterVersion: this.#options.record.version.active,
       users,
       tokens,
       usersVersion: this.#usersVersion,
@@ -119,6 +122,16 @@ export class MetadataRegistry {
     await this.#change(requester, (before) => withoutBucket(before, name))
   }
 
+  /** Makes a bucket Redis database 0. @throws CONFLICT if the cluster version is too old */
+  async setRedisBucket(redisBucket: string, requester?: Requester): Promise<void> {
+    await this.#change(requester, (before) => {
+      if (before.redisBucket === redisBucket) return refusal('NO_CHANGE', 'This bucket is Redis database 0 already')
+      if (this.#options.record.version.active >= firstVersionWith.redisBucket) return { redisBucket }
+      const why = `it needs cluster version ${firstVersionWith.redisBucket}. Run "sunwise cluster upgrade" first`
+      return refusal('NOT_PREPARED', `Cannot make the bucket "${redisBucket}" Redis database 0: ${why}`)
+    })
+  }
+
   async changeUsers(change: UserChange, requester?: Requester): Promise<UserChangeResult> {
     let created = false
     const unconfirmed = await this.#change(requester, (before) => {
@@ -153,8 +166,8 @@ export class MetadataRegistry {
 
   /** Replaces the metadata by what the cluster agreed on. */
   async adopt(agreed: Metadata): Promise<void> {
-    const { replicationFactor, buckets, nextBucketId } = agreed
-    await this.#apply(() => ({ replicationFactor, buckets, nextBucketId, ...this.#usersOf(agreed) }))
+    const { replicationFactor, buckets, nextBucketId, redisBucket } = agreed
+    await this.#apply(() => ({ replicationFactor, buckets, nextBucketId, redisBucket, ...this.#usersOf(agreed) }))
   }
 
   /** Refuses a requester that may not change a state with these users. */

@@ -94,6 +94,8 @@ export type NodeOptions = {
    * requests to the member. Default: false, the node serves alone.
    */
   readonly isMember?: boolean
+  /** Whether the member has addresses to join. Otherwise a new directory is a new store. */
+  readonly joins?: boolean
   readonly salvage: boolean
   readonly logger: EventLog
   /** Called at most once, when the node has to stop. */
@@ -163,14 +165,11 @@ export class Node {
    * then has a new actor.
    */
   readonly mayLackWrites: boolean
-  /** Whether this process run has created the directory. */
-  readonly isNew: boolean
   #supervisor: NodeJS.Timeout | undefined
 
   private constructor(options: NodeOptions, lock: DirectoryLock, prepared: PreparedDirectory, threads: ShardThreads) {
     const { catalog, record, identity, actor, previousActor, logRow } = prepared
     const isMember = options.isMember === true
-    this.isNew = prepared.isNew
     this.#options = options
     this.#lock = lock
     this.directory = lock.directory
@@ -375,6 +374,7 @@ export class Node {
     if (request.op === 'upgrade') return this.#upgrade(requester)
     if (request.op === 'putBucket') return this.metadata.putBucket(request.name, request.properties, requester)
     if (request.op === 'deleteBucket') return this.metadata.deleteBucket(request.name, requester)
+    if (request.op === 'setRedisBucket') return this.metadata.setRedisBucket(request.name, requester)
     if (requester?.name !== anonymous.name) return this.metadata.changeUsers(request.change, requester)
     // Refuse anonymous changes of users, or any client of an open store could lock its owner out.
     const advice = 'Add the first admin on the host of a node: sunwise user add NAME --role admin --data-dir DIR'
@@ -383,6 +383,7 @@ export class Node {
 
   async #upgrade(requester: Requester | undefined): Promise<Upgrade> {
     const upgrade = await this.#role.raiseVersion(requester)
+    await this.workers.setMetadata(this.metadata.inForce)
     if (upgrade.clusterVersion > upgrade.previous)
       this.logger.emit('cluster.changed', { change: 'upgrade', by: requesterName(requester) })
     return upgrade

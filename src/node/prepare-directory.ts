@@ -25,6 +25,7 @@ import type { EventLog } from './monitoring/event-log.ts'
 type Options = Parameters<typeof checkTableMemory>[3] & {
   readonly config: Config
   readonly isMember?: boolean
+  readonly joins?: boolean
   readonly salvage: boolean
   readonly logger: EventLog
 }
@@ -37,8 +38,6 @@ export type PreparedDirectory = {
   /** The actor of the last process run, if there was one. */
   readonly previousActor: ActorRow | undefined
   readonly logRow: LogRow
-  /** Whether this process run has created the directory. */
-  readonly isNew: boolean
   /** Whether the last process run ended without a clean stop. */
   readonly wasInterrupted: boolean
 }
@@ -49,13 +48,12 @@ export async function prepareDirectory(
   catalog: HostCatalog,
   disk: HostDisk,
 ): Promise<PreparedDirectory> {
-  const { config, salvage, logger, isMember = false } = options
+  const { config, salvage, logger, isMember = false, joins = false } = options
   const record = NodeRecord.open(catalog, config.directory)
   if (record.log === undefined) refuseLostCatalog(disk, config.directory, 'new')
   if (!isMember) refuseMember(record, config.directory)
   else if (salvage) refuseSalvage(record, config.directory)
-  const isNew = record.identity === undefined
-  const identity = await loadIdentity(record, isMember)
+  const identity = await loadIdentity(record, joins)
   // Members may share a host, so only a single node uses the host name as its name.
   logger.identify(isMember ? identity.nodeId : hostname())
   const previousActor = record.actor
@@ -69,5 +67,5 @@ export async function prepareDirectory(
   if (salvage) {
     await salvageTables(catalog, disk, logRow.shards, logger)
   }
-  return { catalog, record, identity, actor, previousActor, logRow, isNew, wasInterrupted }
+  return { catalog, record, identity, actor, previousActor, logRow, wasInterrupted }
 }

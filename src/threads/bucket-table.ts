@@ -4,17 +4,22 @@ import type { Clock } from '../env.ts'
 import type { RequestedBucketProperties } from '../model/bucket-shape.ts'
 import type { BucketAdmin, Callback, Requester, ResolvedBucket } from '../model/requests.ts'
 import type { AdminCalls } from './admin-calls.ts'
+import type { ThreadMetadata } from './messages.ts'
+
+type BucketMetadata = Pick<ThreadMetadata, 'buckets' | 'redisBucket'>
 
 export class BucketTable implements BucketAdmin {
   /** Incremented at each change. Code that caches a bucket must then look it up again. */
   version = 0
+  redisBucket: string
   /** Returns false if the node may have missed changes in its cluster. */
   #isCurrent: () => boolean = () => true
   #byName: Map<string, ResolvedBucket>
   readonly #calls: AdminCalls
 
-  constructor(buckets: readonly ResolvedBucket[], calls: AdminCalls) {
+  constructor({ buckets, redisBucket }: BucketMetadata, calls: AdminCalls) {
     this.#byName = new Map(buckets.map((bucket) => [bucket.name, bucket]))
+    this.redisBucket = redisBucket
     this.#calls = calls
   }
 
@@ -53,8 +58,13 @@ export class BucketTable implements BucketAdmin {
     this.#calls.send({ op: 'deleteBucket', name, requester }, done)
   }
 
-  replace(buckets: readonly ResolvedBucket[]): void {
+  setRedisBucket(name: string, requester: Requester | undefined, done: Callback<undefined>): void {
+    this.#calls.send({ op: 'setRedisBucket', name, requester }, done)
+  }
+
+  replace({ buckets, redisBucket }: BucketMetadata): void {
     this.version++
+    this.redisBucket = redisBucket
     this.#byName = new Map(buckets.map((bucket) => [bucket.name, bucket]))
   }
 }

@@ -32,6 +32,10 @@ export type ThreadMetadata = UserSet & {
   readonly buckets: readonly ResolvedBucket[]
   /** Upper bound of all bucket ids assigned so far (exclusive). */
   readonly bucketsBelow: number
+  /** The store's bucket for Redis database 0. */
+  readonly redisBucket: string
+  /** The active cluster version. */
+  readonly clusterVersion: number
   /** Changes only with the users or tokens. */
   readonly usersVersion: number
 }
@@ -183,6 +187,7 @@ export type ToThread =
 export type AdminRequest = { readonly requester?: Requester | undefined } & (
   | { readonly op: 'putBucket'; readonly name: string; readonly properties: RequestedBucketProperties }
   | { readonly op: 'deleteBucket'; readonly name: string }
+  | { readonly op: 'setRedisBucket'; readonly name: string }
   | { readonly op: 'changeUsers'; readonly change: UserChange }
   | { readonly op: 'upgrade' }
   | { readonly op: 'metrics' }

@@ -30,7 +30,7 @@ browserTest(
 
     await node.json('PUT', '/v1/buckets/views', { r: 'all' })
     await dialog.getByLabel('Time to live').fill('7d')
-    await dialog.getByLabel('Redis MULTI and RENAME across slots').selectOption({ label: 'Run step by step' })
+    await dialog.getByLabel('Redis MULTI, MSET and RENAME across slots').selectOption({ label: 'Run step by step' })
     await button(page, 'Save changes').click()
     await dialog.waitFor({ state: 'detached' })
     await page.getByRole('region', { name: 'views' }).getByText('Values expire after 7d').waitFor()

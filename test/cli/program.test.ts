@@ -545,7 +545,7 @@ test('start prints one ready line, drains on the first signal and exits on the s
     directory: './d',
     http: { host: '::1', port: 0 },
     redis: undefined,
-    redisBucket: 'strong',
+    redisBucket: undefined,
     shards: 2,
     memoryBytes: 512 * 1024 ** 2,
     durability: 'os',

@@ -78,7 +78,8 @@ async function runPrograms(t: TestContext, port: number): Promise<void> {
 
   await t.test('redis-benchmark', needs('redis-benchmark'), async () => {
     const work = ['-t', 'ping,set,get,incr,mset,hset,sadd,spop', '-n', '160', '-c', '8', '-P', '4', '-r', '100']
-    const rows = (await outputOf('redis-benchmark', ...address, ...work, '--csv')).trim().split('\n')
+    // Its MSET has keys of several slots.
+    const rows = (await outputOf('redis-benchmark', ...address, ...work, '--dbnum', '1', '--csv')).trim().split('\n')
     assert.deepEqual(
       rows.slice(1).map((row) => /\w+/.exec(row)![0]),
       ['PING_INLINE', 'PING_MBULK', 'SET', 'GET', 'INCR', 'SADD', 'HSET', 'SPOP', 'MSET'],

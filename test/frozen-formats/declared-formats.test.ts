@@ -30,7 +30,13 @@ import { type NodeReport, reportCodec } from '../../src/cluster/reports.ts'
 import { clockCodec } from '../../src/cluster/time/clock-sync.ts'
 import { epochSyncCodec } from '../../src/cluster/topology/epoch-sync.ts'
 import { moveCodec } from '../../src/cluster/topology/move-messages.ts'
-import { digestOf, encodeDelta, encodeTopology } from '../../src/cluster/topology/topology-codec.ts'
+import {
+  applyDelta,
+  decodeTopology,
+  digestOf,
+  encodeDelta,
+  encodeTopology,
+} from '../../src/cluster/topology/topology-codec.ts'
 import { topologyLogCodec } from '../../src/cluster/topology/topology-log-messages.ts'
 import { acceptorCodec, counterCodec, voteCodec } from '../../src/cluster/topology/topology-log-store.ts'
 import { ClusterLimits, Limits } from '../../src/config.ts'
@@ -86,6 +92,13 @@ test('Format of topologies: the encodings of a topology and a delta, and the dig
     delta: toHex(encodeDelta(before, digestOf(before), after, digestOf(after))),
     digest: digestOf(after),
   })
+})
+
+test('Format of topologies in cluster version 2: the encodings and the digest are fixed', (t) => {
+  const [before, after] = [created(2), { ...goldenTopology(), clusterVersion: 2, redisBucket: 'db0' }]
+  const [whole, delta] = [encodeTopology(after), encodeDelta(before, digestOf(before), after, digestOf(after))]
+  t.assert.snapshot({ whole: toHex(whole), delta: toHex(delta), digest: digestOf(after) })
+  assert.deepEqual([applyDelta(before, digestOf(before), delta), decodeTopology(whole)], [after, after])
 })
 
 const header = { clusterId, sender: a, acceptor: b }

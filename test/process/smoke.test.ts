@@ -16,7 +16,7 @@ test('Three processes serve each kind of bucket, and keep their writes when one 
   const [first, second, third] = nodes
   await using store = connect({ endpoints: nodes.map(({ ready }) => ready.http), ...patient })
   const likes = await store.putBucket('likes', { conflict: 'merge' })
-  const counters = [store.bucket('strong'), likes]
+  const counters = [await store.putBucket('db0', { consistency: 'strong' }), likes]
 
   await store.put('before', 'the kill')
   for (const bucket of counters) await bucket.increment('count')

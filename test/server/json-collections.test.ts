@@ -46,12 +46,12 @@ test('Hashes and sets of the largest size go through HTTP, scripts, an export an
   const redis = new Redis({ host: '127.0.0.1', port: server.redisPort }).on('error', () => {})
   t.after(() => redis.disconnect())
   const read = async (key: string) => {
-    const { headers, body } = await server.request('GET', `/v1/kv/strong/${key}`)
+    const { headers, body } = await server.request('GET', `/v1/kv/db0/${key}`)
     return [headers['content-type'], body.toString()]
   }
   const command = async (...words: string[]): Promise<void> => {
     const terminal = new FakeTerminal()
-    const all = [...words, '--bucket', 'strong', '--endpoint', server.ready.http]
+    const all = [...words, '--bucket', 'db0', '--endpoint', server.ready.http]
     assert.equal(await runCommandLine(all, terminal, { startServer: () => assert.fail() }), 0, terminal.errorText)
   }
   const check = async (): Promise<void> => {
@@ -63,7 +63,7 @@ test('Hashes and sets of the largest size go through HTTP, scripts, an export an
 
   await redis.hset('h', 'b', Buffer.of(0xff), 'a', '1')
   const body = JSON.stringify(members.slice(0, -1))
-  assert.equal((await server.request('PUT', '/v1/kv/strong/s', body, { 'content-type': setContentType })).status, 204)
+  assert.equal((await server.request('PUT', '/v1/kv/db0/s', body, { 'content-type': setContentType })).status, 204)
   assert.equal(await redis.eval("return redis.call('sadd', KEYS[1], ARGV[1])", 1, 's', members.at(-1)!), 1)
   await assert.rejects(redis.sadd('s', ''), /--value-max/)
   await check()

@@ -104,6 +104,7 @@ test('A GET waits for the memory of its reply, and sees no later write of its co
 
 test('A command across slots waits for capacity', async () => {
   await using harness = await RedisHarness.start()
+  harness.bucket.nonAtomicMulti = true
   using client = await harness.connect()
   const release = fill(harness.admission.requests)
   const reply = client.call('MSET', 'a', 1, 'b', 2)
@@ -114,6 +115,7 @@ test('A command across slots waits for capacity', async () => {
 
 test('MSETs wait as a whole, long before the thread is full', async () => {
   await using harness = await RedisHarness.start()
+  harness.bucket.nonAtomicMulti = true
   await using open = new AsyncDisposableStack()
   const { splitWrites, requestQueue } = harness.admission
   const held: (() => void)[] = []
@@ -128,6 +130,7 @@ test('MSETs wait as a whole, long before the thread is full', async () => {
 
 test('An MSET of which nothing was written may be sent again', async () => {
   await using harness = await RedisHarness.start()
+  harness.bucket.nonAtomicMulti = true
   using client = await harness.connect()
   harness.router.runCommandSequence = (_bucket, _request, done) => done(new SunwiseError('OVERLOADED', 'No'), undefined)
   assert.match(JSON.stringify(await client.call('MSET', 'a', 1, 'b', 2)), /TRYAGAIN/)
@@ -141,6 +144,7 @@ for (const [method, ...args] of [
 ] as const) {
   test(`The wait of ${args[0]} counts against its time limit, and not against the next command's`, async (t) => {
     await using harness = await RedisHarness.start()
+    harness.bucket.nonAtomicMulti = true
     using client = await harness.connect()
     const { admission } = harness
     await client.call('SET', 'k', value)

@@ -38,7 +38,15 @@ test('ShardSupervisor.setMetadata() resolves when every running worker uses the 
   // The third worker stays in recovery.
   const [first, second] = threads
   for (const thread of [first, second]) thread.respond({ records: 0, droppedBytes: 0 })
-  const metadata = { buckets: [], bucketsBelow: 5, users: [], tokens: [], usersVersion: 0 }
+  const metadata = {
+    buckets: [],
+    bucketsBelow: 5,
+    redisBucket: 'db0',
+    clusterVersion: 2,
+    users: [],
+    tokens: [],
+    usersVersion: 0,
+  }
   const reported: number[] = []
   for (const version of [1, 2]) void workers.setMetadata(metadata).then(() => reported.push(version))
   first.respond()

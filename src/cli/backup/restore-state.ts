@@ -22,6 +22,10 @@ export class RestoreState {
     this.#withUsers = withUsers
   }
 
+  get hasWritten(): boolean {
+    return this.#hasWritten
+  }
+
   get counts(): RestoreCounts {
     const sum = (name: keyof KeyCounts) => this.#buckets.values().reduce((total, { counts }) => total + counts[name], 0)
     const keys = { stored: sum('stored'), deleted: sum('deleted'), expired: sum('expired'), failed: sum('failed') }

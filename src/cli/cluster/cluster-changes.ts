@@ -12,6 +12,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import { shellWord } from '../../base/suggestion.ts'
 import type { HttpClient } from '../../client/http-client.ts'
 import type { ClusterChangeName } from '../../cluster/admin-requests.ts'
+import { changesBetween } from '../../cluster/cluster-version.ts'
 import { ClusterLimits, Limits } from '../../config.ts'
 import { type CommandContext, clientOf, hasSeveralNodes, textOption } from '../command-context.ts'
 import { blockedText, type Row, rowsOf, show } from '../document.ts'
@@ -121,10 +122,11 @@ export async function clusterRecoverCommand(context: CommandContext): Promise<vo
 export async function clusterUpgradeCommand(context: CommandContext): Promise<void> {
   const upgrade = (await clientOf(context).changeCluster('upgrade')) as Row
   const { previous, clusterVersion } = upgrade
+  const changes = changesBetween(Number(previous), Number(clusterVersion)).map((change) => `  ${change}\n`)
   await show(context, upgrade, () =>
     previous === clusterVersion
       ? `the cluster version is ${clusterVersion} already, the newest that the nodes support\n`
-      : `raised the cluster version from ${previous} to ${clusterVersion}\n`,
+      : `raised the cluster version from ${previous} to ${clusterVersion}\n${changes.join('')}`,
   )
 }
 

@@ -17,6 +17,7 @@ import type { Content } from '../../model/versions/mutation.ts'
 import { formatAddress } from '../../node/transport/peer-address.ts'
 import { bucketOfDatabase, databaseCount } from '../../server/redis/databases.ts'
 import { type CommandContext, textOption } from '../command-context.ts'
+import { redisBucketIn } from '../document.ts'
 import { redisPortDefault } from '../settings.ts'
 import { jsonText, note } from '../terminal.ts'
 import type { ImportSource, SkipReason, SourceItem } from './import-source.ts'
@@ -173,7 +174,7 @@ async function ensureBucketOf(client: HttpClient, database: number): Promise<str
     const message = `Sunwise has the databases 0 to ${databaseCount - 1}, and no ${database}: choose a bucket with --bucket`
     throw new SunwiseError('BAD_CONFIG', message)
   }
-  const bucket = bucketOfDatabase(database)
+  const bucket = bucketOfDatabase(database, redisBucketIn(await client.buckets()))
   await client.buckets(bucket).catch((error: SunwiseError) => {
     if (error.code !== 'BUCKET_NOT_FOUND') throw error
     return client.putBucket(bucket, { consistency: 'strong' })

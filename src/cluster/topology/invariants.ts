@@ -5,7 +5,7 @@ import { defaultBucketName } from '../../model/names.ts'
 import { combinationProblem } from './buckets.ts'
 import { replicaCountsOf, siteLookupOf } from './sites.ts'
 import { compareMembers, isChanging, type PartitionState, placedMembers, type Topology } from './topology.ts'
-import { topologyShape } from './topology-shapes.ts'
+import { impliedInVersion1, topologyShape } from './topology-shapes.ts'
 import { userProblems } from './users.ts'
 
 /** Returns the violations in a topology; empty if it is valid. */
@@ -13,6 +13,8 @@ export function invariantsOf(topology: Topology): readonly string[] {
   const problems: string[] = []
   const problem = problemOf(topologyShape, topology)
   if (problem !== undefined) problems.push(`The topology has ${problem}`)
+  if (topology.clusterVersion === 1 && topology.redisBucket !== impliedInVersion1.redisBucket)
+    problems.push('Cluster version 1 cannot choose the bucket of Redis database 0')
   const { length } = topology.partitions
   if (length < 1 || length > ClusterLimits.partitionsMax || (length & (length - 1)) !== 0)
     problems.push(`There are ${length} partitions`)

@@ -30,26 +30,29 @@ import { ClusterLimits } from '../../config.ts'
 import { VarintReader, VarintWriter } from '../../model/versions/merging/varint.ts'
 import { invariantsOf } from './invariants.ts'
 import { isSameList, type PartitionState, stages, type Topology, type TopologyMember, withSpans } from './topology.ts'
-import { topologyShape } from './topology-shapes.ts'
+import { impliedInVersion1, topologyShape, topologyShape1 } from './topology-shapes.ts'
 
-const version = 14
 const tableShape = binary(0, ClusterLimits.topologyBytesMax)
 const fieldNames = Object.keys(topologyShape.entries) as (keyof typeof topologyShape.entries)[]
-const fieldsShape = v.partial(topologyShape)
 
-const deltaShape = v.object({
+/** A delta also has `fields`: those that differ from the base. */
+const deltaEntries = {
   baseEpoch: u32,
   baseDigest: hex64,
   /** The digest of the result. */
   digest: hex64,
-  /** The fields that differ from the base. */
-  fields: fieldsShape,
   /** The partitions that differ: `changes` above. */
   partitions: tableShape,
-})
+}
 
-const wholeCodec = new Codec(version, v.object({ ...topologyShape.entries, partitions: tableShape }))
-const deltaCodec = new Codec(version, deltaShape)
+const wholeCodec = new Codec(15, v.object({ ...topologyShape.entries, partitions: tableShape }))
+const deltaCodec = new Codec(15, v.object({ ...deltaEntries, fields: v.partial(topologyShape) }))
+/** The forms of cluster version 1. */
+const wholeCodec1 = new Codec(14, v.object({ ...topologyShape1.entries, partitions: tableShape }))
+const deltaCodec1 = new Codec(14, v.object({ ...deltaEntries, fields: v.partial(topologyShape1) }))
+/** Some data directories of cluster version 1 have a topology without the field `unreplaced`. */
+const earlyCodec = new Codec(14, v.omit(wholeCodec1.shape, ['unreplaced']))
+
 /** Not secret: the digest tells topologies apart, but proves nothing. */
 const digestKey = new TextEncoder().encode('sunwise topology')
 
@@ -83,7 +86,14 @@ function encodeWhole(topology: Topology): Uint8Array {
   const writer = new VarintWriter(9 * partitions.length)
   const memberIndexes = memberIndexesOf(members)
   for (const partition of partitions) writePartition(writer, partition, memberIndexes)
-  return wholeCodec.encode({ ...topology, partitions: writer.written })
+  const codec = topology.clusterVersion === 1 ? wholeCodec1 : wholeCodec
+  return codec.encode({ ...topology, partitions: writer.written })
+}
+
+/** Returns a stored topology in a form that `decodeTopology` takes, if it has an earlier one. */
+export function migrateTopology(bytes: Uint8Array): Uint8Array {
+  const early = earlyCodec.decode(bytes)
+  return early === undefined ? bytes : wholeCodec1.encode({ ...early, unreplaced: [] })
 }
 
 /** Returns the topology, or undefined for malformed bytes. */
@@ -91,8 +101,9 @@ export function decodeTopology(bytes: Uint8Array): Topology | undefined {
   if (bytes.length > ClusterLimits.topologyBytesMax) return undefined
   const known = decodedLately.find((topology) => isSameBytes(formOf(topology).bytes, bytes))
   if (known !== undefined) return known
-  const whole = wholeCodec.decode(bytes)
-  if (whole === undefined) return undefined
+  const fields = wholeCodec.decode(bytes) ?? wholeCodec1.decode(bytes)
+  if (fields === undefined) return undefined
+  const whole = { ...impliedInVersion1, ...fields }
   const reader = new VarintReader(whole.partitions)
   const latest = decodedLately.at(-1)
   const partitions: PartitionState[] = []
@@ -142,7 +153,8 @@ export function encodeDelta(before: Topology, beforeDigest: string, after: Topol
     writer.u16(index)
     writePartition(writer, partition, memberIndexes)
   }
-  return deltaCodec.encode({
+  const codec = after.clusterVersion === 1 ? deltaCodec1 : deltaCodec
+  return codec.encode({
     baseEpoch: before.epoch,
     baseDigest: beforeDigest,
     digest: afterDigest,
@@ -151,15 +163,17 @@ export function encodeDelta(before: Topology, beforeDigest: string, after: Topol
   })
 }
 
+const decodeDelta = (bytes: Uint8Array) => deltaCodec.decode(bytes) ?? deltaCodec1.decode(bytes)
+
 /** Returns the epoch that a delta starts from, or undefined if the bytes are not a delta. */
 export function baseEpochOf(bytes: Uint8Array): number | undefined {
-  return deltaCodec.decode(bytes)?.baseEpoch
+  return decodeDelta(bytes)?.baseEpoch
 }
 
 /** Applies a delta to `before`. Returns undefined if the delta has another base or is malformed. */
 export function applyDelta(before: Topology, beforeDigest: string, bytes: Uint8Array): Topology | undefined {
   if (bytes.length > ClusterLimits.topologyBytesMax) return undefined
-  const delta = deltaCodec.decode(bytes)
+  const delta = decodeDelta(bytes)
   if (delta?.baseEpoch !== before.epoch || delta.baseDigest !== beforeDigest) return undefined
   const known = successors.get(before)
   if (known !== undefined && isSameBytes(known.delta, bytes)) return known.after

@@ -17,6 +17,7 @@ import { Codec } from '../../base/codec.ts'
 import { hexId, type Infer, u32, uint } from '../../base/shape.ts'
 import type { Catalog, Done } from '../../env.ts'
 import { voterStateShape } from './paxos-shapes.ts'
+import { migrateTopology } from './topology-codec.ts'
 
 type TopologyLogRowName = 'topology' | 'vote' | 'ballot' | 'acceptor'
 
@@ -47,6 +48,15 @@ export const acceptorCodec = new Codec(2, acceptorShape)
 const prefix = 'topology/'
 const names: readonly TopologyLogRowName[] = ['topology', 'vote', 'ballot', 'acceptor']
 
+/** A vote may have accepted a topology that is not decided yet, and that the next proposer must complete. */
+function migrateVote(row: Uint8Array): Uint8Array {
+  const vote = voteCodec.decode(row)
+  const accepted = vote?.state.accepted
+  if (vote === undefined || accepted === undefined) return row
+  const state = { ...vote.state, accepted: { ...accepted, value: migrateTopology(accepted.value) } }
+  return voteCodec.encode({ ...vote, state })
+}
+
 /** Stores the topology log's rows in the node's catalog, under `topology/`. */
 export class CatalogTopologyLogStore implements TopologyLogStore {
   readonly #catalog: Catalog
@@ -57,7 +67,9 @@ export class CatalogTopologyLogStore implements TopologyLogStore {
 
   /** Returns the stored rows. @throws CATALOG_CORRUPT, DISK_FAILED */
   read(): TopologyLogRows {
-    return Object.fromEntries(names.map((name) => [name, this.#catalog.get(prefix + name)]))
+    const rows: TopologyLogRows = Object.fromEntries(names.map((name) => [name, this.#catalog.get(prefix + name)]))
+    const { topology, vote } = rows
+    return { ...rows, topology: topology && migrateTopology(topology), vote: vote && migrateVote(vote) }
   }
 
   save(rows: TopologyLogRows, done: Done): void {

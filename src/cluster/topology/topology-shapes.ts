@@ -20,7 +20,15 @@ import {
 } from '../../base/shape.ts'
 import { ClusterLimits } from '../../config.ts'
 import { bucketName, bucketShape, replicaCount } from '../../model/bucket-shape.ts'
-import { isMemberName, isSiteName, isUserName, roles, siteNameRule, userNameRule } from '../../model/names.ts'
+import {
+  isMemberName,
+  isSiteName,
+  isUserName,
+  roles,
+  siteNameRule,
+  strongBucketName,
+  userNameRule,
+} from '../../model/names.ts'
 
 const isWeight = (weight: unknown): boolean =>
   typeof weight === 'number' && weight >= 0.01 && weight <= 100 && Math.round(weight * 100) / 100 === weight
@@ -108,11 +116,8 @@ export const tokenShape = v.object({
   hash: text(1, 64),
 })
 
-/**
- * A topology without its partition table. No field may be undefined, because a delta leaves out the
- * fields that have not changed.
- */
-export const topologyShape = v.object({
+/** The fields of a topology in cluster version 1. */
+export const topologyShape1 = v.object({
   clusterId: hex64,
   epoch: integer(1, 0xffff_ffff),
   /** The active cluster version (../cluster-version.ts). */
@@ -158,3 +163,16 @@ export const topologyShape = v.object({
   /** Ids of the changes that made the latest epochs. The last one made the current epoch. */
   changes: list(hex64, ClusterLimits.topologyChangesMax),
 })
+
+/**
+ * A topology without its partition table. No field may be undefined, because a delta leaves out the
+ * fields that have not changed.
+ */
+export const topologyShape = v.object({
+  ...topologyShape1.entries,
+  /** The bucket of Redis database 0. It need not exist. */
+  redisBucket: bucketName,
+})
+
+/** The values that the later fields always have in cluster version 1. */
+export const impliedInVersion1 = { redisBucket: strongBucketName } as const

@@ -70,7 +70,10 @@ export type Topology = Infer<typeof topologyShape> & {
 }
 
 /** The part of a topology that a node outside a cluster has too, and that each thread copies. */
-export type Metadata = Pick<Topology, 'replicationFactor' | 'buckets' | 'nextBucketId' | 'users' | 'tokens'>
+export type Metadata = Pick<
+  Topology,
+  'replicationFactor' | 'buckets' | 'nextBucketId' | 'redisBucket' | 'users' | 'tokens'
+>
 /** Returns the fields that change. */
 export type MetadataChange = (before: Metadata) => Partial<Omit<Metadata, 'replicationFactor'>> | TopologyRefusal
 

@@ -35,7 +35,7 @@ import {
   votersOf,
   withSpans,
 } from './topology.ts'
-import { nodeShape } from './topology-shapes.ts'
+import { impliedInVersion1, nodeShape } from './topology-shapes.ts'
 
 export type NewMember = {
   readonly nodeId: string
@@ -108,6 +108,7 @@ export function create(creation: Creation): Topology | TopologyRefusal {
     spans: false,
     replicationFactor: Math.max(Limits.replicationFactorDefault, ...levels),
     ...withBuiltInBuckets({ buckets, nextBucketId }),
+    redisBucket: creation.redisBucket ?? impliedInVersion1.redisBucket,
     users,
     tokens,
     waiting: [],

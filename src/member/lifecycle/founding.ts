@@ -3,13 +3,13 @@
 import { SunwiseError } from '../../base/errors.ts'
 import { isRefusal, type Topology } from '../../cluster/topology/topology.ts'
 import { create, foundedWith, type NewMember } from '../../cluster/topology/transitions.ts'
+import { redisBucketName } from '../../model/names.ts'
 import type { LifecycleOptions } from './lifecycle-options.ts'
 
 /** Returns the topology of a cluster with only this node. @throws BAD_CONFIG */
 export function foundedAlone(options: LifecycleOptions, founder: NewMember): Topology {
-  const { active, newest } = options.version.describe()
   // A store that becomes a cluster keeps its version, so that it can still be rolled back.
-  return foundedAt(options.record.isNew ? newest : active, options, founder)
+  return foundedAt(options.version.active, options, founder)
 }
 
 /** Returns the topology of a cluster with this node and those that voted for it. @throws BAD_CONFIG */
@@ -23,8 +23,10 @@ export function foundedTogether(options: LifecycleOptions, founder: NewMember, o
   return isRefusal(together) ? alone : together
 }
 
-function foundedAt(clusterVersion: number, { record }: LifecycleOptions, member: NewMember): Topology {
-  const topology = create({ clusterId: record.cluster().clusterId, clusterVersion, member, ...record.metadata() })
+function foundedAt(clusterVersion: number, { record, version }: LifecycleOptions, member: NewMember): Topology {
+  // Only an empty node founds a cluster above its own version, so that cluster is a new store.
+  const metadata = { ...record.metadata(), ...(clusterVersion > version.active && { redisBucket: redisBucketName }) }
+  const topology = create({ clusterId: record.cluster().clusterId, clusterVersion, member, ...metadata })
   if (isRefusal(topology)) throw new SunwiseError('BAD_CONFIG', topology.why)
   return topology
 }

@@ -37,8 +37,6 @@ export type MemberStatus = 'noCluster' | 'waiting' | 'member' | 'removed'
 
 /** What a node remembers of its lifecycle, beside the topology. A write is durable at its callback. */
 export type LifecycleRecord = {
-  /** Whether this process run has created the data directory. */
-  readonly isNew: boolean
   /** Whether the node has no data. */
   isEmpty(): boolean
   /** Returns the cluster that has admitted the node, or else the one that it would found. */

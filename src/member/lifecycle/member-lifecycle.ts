@@ -39,7 +39,7 @@
  */
 
 import { SunwiseError } from '../../base/errors.ts'
-import { type VersionRange, versionsText } from '../../cluster/cluster-version.ts'
+import { unreleasedDirectory, type VersionRange, versionsText } from '../../cluster/cluster-version.ts'
 import { admissionCodec, type ClusterIdentity, MemberAdmission } from '../../cluster/membership/admission.ts'
 import {
   admissionMessage,
@@ -54,6 +54,7 @@ import { quorumsMissing } from '../../cluster/topology/replica-sets.ts'
 import { siteNamesOf } from '../../cluster/topology/sites.ts'
 import { hasSite, type Topology, type TopologyMember } from '../../cluster/topology/topology.ts'
 import { decodeTopology } from '../../cluster/topology/topology-codec.ts'
+import { CatalogTopologyLogStore } from '../../cluster/topology/topology-log-store.ts'
 import { isWaiting } from '../../cluster/topology/waiting-nodes.ts'
 import type { Done } from '../../env.ts'
 import type { Callback } from '../../model/requests.ts'
@@ -99,11 +100,13 @@ export function topologyAtStart(
   options: Pick<LifecycleOptions, 'catalog' | 'record' | 'wanted'>,
 ): Topology | undefined {
   const { catalog, record, wanted } = options
-  const bytes = catalog.get('topology/topology')
+  const bytes = new CatalogTopologyLogStore(catalog).read().topology
   if (bytes !== undefined) {
     const topology = decodeTopology(bytes)
-    if (topology?.clusterId === record.cluster().clusterId) return topology
-    throw new SunwiseError('CATALOG_CORRUPT', 'Cannot read the topology in the catalog; restore a backup')
+    // The row has passed its checksum, so it is in another format, and not damaged.
+    if (topology === undefined) throw unreleasedDirectory('the topology in the data directory')
+    if (topology.clusterId === record.cluster().clusterId) return topology
+    throw new SunwiseError('CATALOG_CORRUPT', 'The catalog has the topology of another cluster; restore a backup')
   }
   if (wanted.join.length > 0 && !record.isEmpty()) {
     const advice = 'Join with an empty directory, or start without --join'

@@ -63,21 +63,21 @@ export function randomWords(): { readonly low: number; readonly high: number } {
 }
 
 /**
- * Returns the node's identity, and creates it in a new directory. That gets the newest cluster
- * version. But a member begins with the oldest, because it may join a cluster that has not been
- * upgraded yet.
+ * Returns the node's identity, and creates it in a new directory. That is a new store, with the
+ * newest cluster version. But a node that `joins` begins with the oldest, because its cluster may
+ * not have been upgraded yet.
  */
-export async function loadIdentity(record: NodeRecord, isMember: boolean): Promise<Identity> {
+export async function loadIdentity(record: NodeRecord, joins: boolean): Promise<Identity> {
   const present = record.identity
   if (present !== undefined) return present
   const { oldest, newest } = record.version.supported
-  await settled((done) => record.version.activate(isMember ? oldest : newest, done))
+  await settled((done) => record.version.activate(joins ? oldest : newest, done))
   const identity: Identity = {
     nodeId: randomBytes(8).toString('hex'),
     clusterId: newClusterId(),
     clusterKey: randomBytes(16).toString('base64'),
   }
-  await record.putIdentity(identity)
+  await (joins ? record.putIdentity(identity) : record.putNewStore(identity))
   return identity
 }
 

@@ -19,6 +19,8 @@
  *   buckets/NAME  { id, consistency, r, w, ... }
  *                 on a cluster member a copy of the topology's buckets
  *   bucketId      { next }
+ *   settings      { redisBucket }
+ *                 from cluster version 2 on. On a cluster member a copy, like the buckets
  *   users         { users: [{ name, role, ... }], tokens: [{ id, user, ... }] }
  *                 on a cluster member a copy, like the buckets. It has hashes, but no secrets
  *   founder       the node that this one has let found a cluster: member/lifecycle/founder-vote.ts
@@ -35,11 +37,13 @@ import { badRow } from '../../base/errors.ts'
 import { ClusterVersion, unsupportedDirectory, versionRowKey } from '../../cluster/cluster-version.ts'
 import { timeRowKey } from '../../cluster/time/time-agreement.ts'
 import type { Metadata } from '../../cluster/topology/topology.ts'
+import { impliedInVersion1 } from '../../cluster/topology/topology-shapes.ts'
 import { noUsers, type UserSet } from '../../cluster/topology/users.ts'
 import { Limits } from '../../config.ts'
 import type { LogPosition, LogSecret } from '../../engine/storage/log/log-group.ts'
 import type { Catalog, CatalogEdit } from '../../env.ts'
 import type { TopologyBucket } from '../../model/bucket-shape.ts'
+import { redisBucketName } from '../../model/names.ts'
 import { settled } from '../../os/settled.ts'
 
 export type Identity = {
@@ -75,6 +79,7 @@ export type ActorRow = {
 }
 
 const topologyRowKey = 'topology/topology'
+const settingsRowKey = 'settings'
 
 function put(key: string, row: unknown): CatalogEdit {
   return { op: 'put', key, value: new TextEncoder().encode(JSON.stringify(row)) }
@@ -137,12 +142,18 @@ export class NodeRecord {
       buckets: buckets.sort((a, b) => a.id - b.id),
       // Ids are assigned in order and never reused.
       nextBucketId: this.#read<{ next: number }>('bucketId')?.next ?? 1,
+      ...(this.#read<Pick<Metadata, 'redisBucket'>>(settingsRowKey) ?? impliedInVersion1),
       ...(this.#read<UserSet>('users') ?? noUsers),
     }
   }
 
   putIdentity(identity: Identity): Promise<void> {
     return this.#commit([put('identity', identity)])
+  }
+
+  /** Stores the identity of a node that begins a new store, and the settings of that store. */
+  putNewStore(identity: Identity): Promise<void> {
+    return this.#commit([put('identity', identity), put(settingsRowKey, { redisBucket: redisBucketName })])
   }
 
   /** Whether the node has a cluster topology. */
@@ -169,7 +180,10 @@ export class NodeRecord {
   }
 
   /** Stores the difference between two states of the metadata. */
-  replaceMetadata(before: Metadata, { buckets, nextBucketId: next, users, tokens }: Metadata): Promise<void> {
+  replaceMetadata(
+    before: Metadata,
+    { buckets, nextBucketId: next, redisBucket, users, tokens }: Metadata,
+  ): Promise<void> {
     const names = new Set(buckets.map(({ name }) => name))
     const gone = before.buckets.filter(({ name }) => !names.has(name))
     const unchanged = new Set(before.buckets)
@@ -179,6 +193,7 @@ export class NodeRecord {
       ...gone.map(({ name }) => ({ op: 'delete' as const, key: `buckets/${name}` })),
       ...changed.map((bucket) => put(`buckets/${bucket.name}`, bucket)),
       put('bucketId', { next }),
+      ...(redisBucket === before.redisBucket ? [] : [put(settingsRowKey, { redisBucket })]),
       ...(hasSameUsers ? [] : [put('users', { users, tokens })]),
     ])
   }
@@ -239,5 +254,5 @@ export class NodeRecord {
 
 /** Whether a checkpoint copies this row unchanged. */
 export function isCopiedRow(key: string): boolean {
-  return [versionRowKey, 'bucketId', 'users', timeRowKey].includes(key) || key.startsWith('buckets/')
+  return [versionRowKey, 'bucketId', settingsRowKey, 'users', timeRowKey].includes(key) || key.startsWith('buckets/')
 }

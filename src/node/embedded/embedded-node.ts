@@ -50,7 +50,8 @@ async function begin(data: EmbeddedData): Promise<Running> {
     return { node: server.node, member: server.member, url, close }
   }
   const isMember = cluster !== undefined
-  const node = await Node.start({ config, frontEnd: true, isMember, salvage: false, logger, onFatal })
+  const joins = Boolean(cluster?.join.length)
+  const node = await Node.start({ config, frontEnd: true, isMember, joins, salvage: false, logger, onFatal })
   let member: MemberRunner | undefined
   const close = async (): Promise<void> => {
     await member?.close()

@@ -6,14 +6,14 @@ import type { Node } from '../node.ts'
 
 export type AppliedMetadataOptions = {
   readonly node: Node
-  /** Whether the node started with the users of some epoch of its cluster. */
-  readonly hasClusterUsers: boolean
+  /** Whether the node started with the metadata of some epoch of its cluster. */
+  readonly hasClusterMetadata: boolean
   /** Handles the requests that wait in the ring buffers. */
   readonly drainRequests: () => void
   readonly fail: (error: unknown) => void
 }
 
-const metadataFields = ['replicationFactor', 'buckets', 'users', 'tokens'] as const
+const metadataFields = ['clusterVersion', 'replicationFactor', 'buckets', 'redisBucket', 'users', 'tokens'] as const
 const usersProposalRetryMs = 5_000
 
 export class AppliedMetadata {
@@ -22,19 +22,22 @@ export class AppliedMetadata {
   /** The latest epoch whose metadata the workers use, and the latest that all threads use. */
   #workersEpoch = 0
   #epoch = 0
-  /** Whether the workers use the users of some epoch of the cluster. */
-  #hasAppliedUsers: boolean
-  readonly #usersApplied = Promise.withResolvers<void>()
+  readonly #firstApplied = Promise.withResolvers<void>()
   /** When the node may next propose its users to a cluster that has none. */
   #nextUsersProposalMs = 0
   /** Resolves when the catalog has the latest metadata and all threads use it. */
   adopted: Promise<void> = Promise.resolve()
+  /**
+   * False while a joining node has its cluster's topology, but its threads still use the node's own
+   * users and its own bucket for Redis database 0. Their requests must not reach the cluster.
+   */
+  hasClusterMetadata: boolean
   /** The version of the users that all workers use. */
   usersVersion: number
 
   constructor(options: AppliedMetadataOptions) {
     this.#options = options
-    this.#hasAppliedUsers = options.hasClusterUsers
+    this.hasClusterMetadata = options.hasClusterMetadata
     this.usersVersion = options.node.metadata.usersVersion
   }
 
@@ -44,18 +47,10 @@ export class AppliedMetadata {
     return this.#epoch
   }
 
-  /**
-   * False while a joining node has its cluster's topology, but still checks requests against its
-   * own users, or against none. Such requests must not reach the cluster.
-   */
-  get hasClusterUsers(): boolean {
-    return this.#hasAppliedUsers || this.#topology?.users.length === 0
-  }
-
-  /** Runs an action as soon as `hasClusterUsers` holds. */
-  withClusterUsers(action: () => void): void {
-    if (this.hasClusterUsers) action()
-    else void this.#usersApplied.promise.then(action)
+  /** Runs an action as soon as `hasClusterMetadata` holds. */
+  withClusterMetadata(action: () => void): void {
+    if (this.hasClusterMetadata) action()
+    else void this.#firstApplied.promise.then(action)
   }
 
   adopt(topology: Topology): void {
@@ -67,12 +62,12 @@ export class AppliedMetadata {
       this.adopted.catch(fail)
     }
     const onAdopted = (): void => {
-      // Workers checked the waiting requests against the old users. Handle these requests now,
-      // while `hasClusterUsers` is still false and refuses them.
-      if (!this.hasClusterUsers) drainRequests()
+      // Workers checked the waiting requests against the old metadata. Handle these requests now,
+      // while `hasClusterMetadata` is still false and refuses them.
+      if (!this.hasClusterMetadata) drainRequests()
       this.#workersEpoch = topology.epoch
-      this.#hasAppliedUsers = true
-      this.#usersApplied.resolve()
+      this.hasClusterMetadata = true
+      this.#firstApplied.resolve()
       this.usersVersion = node.metadata.usersVersion
     }
     this.adopted.then(onAdopted, () => {})

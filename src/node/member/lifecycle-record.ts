@@ -6,7 +6,6 @@ import type { Node } from '../node.ts'
 export function lifecycleRecordOf(node: Node): LifecycleRecord {
   const { record } = node
   return {
-    isNew: node.isNew,
     isEmpty: () => node.isEmpty,
     cluster: () => ({
       clusterId: node.identity.clusterId,

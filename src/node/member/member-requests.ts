@@ -51,9 +51,9 @@ export class MemberRequests implements NodeThread {
     })
   }
 
-  /** Undefined until the node has a topology, and all its threads check requests against the cluster's users. */
+  /** Undefined until the node has a topology, and all its threads use the cluster's metadata. */
   get #gate(): EpochGate | undefined {
-    return this.#metadata.hasClusterUsers ? this.#lifecycle.gate : undefined
+    return this.#metadata.hasClusterMetadata ? this.#lifecycle.gate : undefined
   }
 
   #notReady(): SunwiseError {

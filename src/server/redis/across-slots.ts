@@ -1,3 +1,4 @@
+import { firstVersionWith } from '../../cluster/cluster-version.ts'
 import { Limits } from '../../config.ts'
 import { textOf } from '../../model/redis/binary-text.ts'
 import type { DataCommand } from '../../model/redis/command.ts'
@@ -7,11 +8,16 @@ import { needsStrongBucket } from './available-writes.ts'
 import type { RedisClient } from './client.ts'
 import { type DataCall, type DataCommandGroup, keyspaceOptionsOf, nothingWatched } from './command-group.ts'
 import { runInSlot } from './data-calls.ts'
-import { findBucket } from './databases.ts'
+import { checkAllowsNonAtomic, findBucket } from './databases.ts'
 import { crossSlot } from './errors.ts'
 import { partlyWritten, writeInParts } from './parts.ts'
 import { renameByCopy } from './rename.ts'
 import { commonSlotOf, slotOf } from './slots.ts'
+
+const tooManyKeys = new Refusal(
+  `ERR MSET cannot be atomic: it has more than ${Limits.transactionOperationsMax} keys`,
+  'too_large',
+)
 
 const groupOf = (call: DataCall): DataCommandGroup => ({ calls: [call], watched: nothingWatched, mayStop: false })
 
@@ -30,6 +36,7 @@ export async function runAnywhere(client: RedisClient, call: DataCall): Promise<
   if (command.acrossSlots === undefined || command.acrossSlots === 'read' || fitsOneGroup) return runOne(client, call)
   // An MSET that lacks its last value must fail before any slot is written.
   if ((args.length - 1) % step !== 0) return refusalOfArguments(client, call)
+  if (command.acrossSlots === 'ok') checkMayBeSplit(client, isInOneSlot)
   let sum = 0
   await writeInParts(client, splitBySlot(call, step), async (parts) => {
     for (const part of parts) {
@@ -40,6 +47,17 @@ export async function runAnywhere(client: RedisClient, call: DataCall): Promise<
     }
   })
   return command.acrossSlots === 'sum' ? sum : ok
+}
+
+/**
+ * Refuses an MSET in parts if its bucket is strong, because two such commands can leave a mixture
+ * of their values for good. A missing bucket would be created as a strong one.
+ * @throws Refusal
+ */
+function checkMayBeSplit(client: RedisClient, isInOneSlot: boolean): void {
+  if (client.server.services.clusterVersion() < firstVersionWith.atomicMset) return
+  if (findBucket(client)?.consistency === 'available') return
+  checkAllowsNonAtomic(client, isInOneSlot ? tooManyKeys : crossSlot, 'If MSET is only a batch for you')
 }
 
 /** Runs RENAME, atomically if the bucket can do that. */

@@ -236,6 +236,23 @@ test('An endless row of buckets is refused (slow)', async () => {
   await assertRefused([forge([frames[0]!, ...discarded])], /too many buckets/)
 })
 
+test('A header that names the bucket of Redis database 0 gets a version that earlier readers refuse', async () => {
+  for (const [more, version] of [
+    [{}, 3],
+    [{ base: 'ab'.repeat(32) }, 4],
+    [{ redisBucket: 'db0' }, 5],
+    [{ redisBucket: 'db0', base: 'ab'.repeat(32) }, 6],
+  ] as const) {
+    const chunks: Uint8Array[] = []
+    await BackupWriter.begin(
+      streamSink(async (bytes) => void chunks.push(bytes)),
+      { ...header, ...more },
+    )
+    using reader = await BackupReader.open(Readable.from(chunks), 'in memory')
+    assert.deepEqual([Buffer.concat(chunks).readUInt32LE(8), reader.header], [version, { ...header, ...more }])
+  }
+})
+
 test('A backup of another version is not called damaged, and an encrypted one gets advice', async () => {
   await assert.rejects(read([forge([], 2)]), { code: 'DIRECTORY_UNUSABLE', message: /has format 2/ })
   await assertRefused([Buffer.from('age-encryption.org/v1\n')], /If it is encrypted/)

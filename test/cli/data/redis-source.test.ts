@@ -126,7 +126,7 @@ test('import writes into the bucket of the database, and reports failures of Red
     assert.match(result.errors, expected)
     assert.equal(result.code, code, source)
   }
-  assert.equal((await server.request('GET', '/v1/kv/strong/key')).status, 404)
+  assert.equal((await server.request('GET', '/v1/kv/db0/key')).status, 404)
 })
 
 test('import fails for what Redis has outside the keys that it copies (slow)', needsRedis, async (t) => {

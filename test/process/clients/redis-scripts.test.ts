@@ -29,7 +29,7 @@ test('Scripts and INCR on three nodes count exactly, also after a runaway script
   // An ETag begins with the term of its leader.
   const termAfterWrite = async (): Promise<string> => {
     assert.equal(typeof (await observer.call('eval', increment, 1, 'calm')), 'number')
-    return String((await servers[0].request('GET', '/v1/kv/strong/calm')).headers['etag']).slice(0, 17)
+    return String((await servers[0].request('GET', '/v1/kv/db0/calm')).headers['etag']).slice(0, 17)
   }
   const term = await termAfterWrite()
   assert.match(term, /^"[0-9a-f]{16}$/)

@@ -106,9 +106,10 @@ test('Load: SLOWLOG and the metrics have all threads and protocols, no values, a
   await using server = await ServerProcess.start(options.directory, options)
   await server.untilServing()
   const json = { 'content-type': 'application/json' }
-  await server.request('POST', '/v1/transaction/strong', '[{"op":"put","key":"in-http","value":"my-value"}]', json)
-  await server.request('GET', '/v1/kv/strong?limit=1')
-  await server.request('GET', '/v1/kv/strong')
+  await server.request('PUT', '/v1/buckets/db0', '{"consistency":"strong"}', json)
+  await server.request('POST', '/v1/transaction/db0', '[{"op":"put","key":"in-http","value":"my-value"}]', json)
+  await server.request('GET', '/v1/kv/db0?limit=1')
+  await server.request('GET', '/v1/kv/db0')
   await server.request('GET', '/v1/kv/default/missing')
   for (const line of ['root --role admin', 'app --role read --buckets default', 'eye --role monitor'])
     await succeed(`user add ${line} --data-dir ${options.directory}`, 'open sesame')
@@ -162,12 +163,12 @@ test('Load: SLOWLOG and the metrics have all threads and protocols, no values, a
   const textAs = async (user: string, path: string): Promise<string> =>
     `${(await server.request('GET', path, undefined, { authorization: `Basic ${btoa(`${user}:open sesame`)}` })).body}`
   const metrics = await textAs('eye', '/metrics')
-  assert.match(metrics, /^sunwise_bucket_requests_total\{bucket="strong",result="ok"\} 9$/m)
-  assert.match(metrics, /^sunwise_bucket_request_duration_seconds_count\{bucket="strong"\} 9$/m)
+  assert.match(metrics, /^sunwise_bucket_requests_total\{bucket="db0",result="ok"\} 9$/m)
+  assert.match(metrics, /^sunwise_bucket_request_duration_seconds_count\{bucket="db0"\} 9$/m)
   assert.match(metrics, /^sunwise_slow_requests_total\{protocol="redis"\} 6$/m)
   const limited = await textAs('app', '/metrics')
   assert.match(limited, /^sunwise_bucket_requests_total\{bucket="default",result="client_error"\} 1$/m)
-  assert.doesNotMatch(limited, /bucket="strong"/)
+  assert.doesNotMatch(limited, /bucket="db0"/)
   const keysFor = async (user: string) =>
     (JSON.parse(await textAs(user, '/v1/load')) as ClusterLoad).keys.map(({ key }) => key)
   assert.deepEqual([await keysFor('app'), await keysFor('eye')], [['missing'], []])
@@ -191,7 +192,7 @@ test('Load: the slow log has the prefix of a list, and the number of keys that i
   await Promise.all(keys.map((key) => redis.call('SET', key, 'v', 'PX', 50)))
   const wanted = { key: 'out:', skippedKeys: keys.length }
   await untilSlow(server, { ...wanted, operation: 'KEYS' }, () => redis.call('KEYS', 'out:*'))
-  await untilSlow(server, { ...wanted, operation: 'list' }, () => server.request('GET', '/v1/kv/strong?prefix=out:'))
+  await untilSlow(server, { ...wanted, operation: 'list' }, () => server.request('GET', '/v1/kv/db0?prefix=out:'))
   assert.match(JSON.stringify(await redis.call('SLOWLOG', 'GET')), /\["KEYS","out:"\].*skipped=100/)
   assert.match((await succeed(`top --endpoint ${server.ready.http}`)).output, /list \(100 skipped\) .* out:/)
 })

@@ -1,4 +1,4 @@
-/** Runs this build in one cluster with other builds that claim the same cluster version. */
+/** Runs this build in one cluster with the previous release, and with a build that has another format. */
 import assert from 'node:assert/strict'
 import { execFileSync, spawnSync } from 'node:child_process'
 import { readFileSync, symlinkSync } from 'node:fs'
@@ -6,13 +6,15 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { connect } from '../../../src/client/connect.ts'
+import { supportedVersions } from '../../../src/cluster/cluster-version.ts'
 import { previousRelease } from '../../frozen-formats/previous-release.ts'
 import { buildIn, buildWith, builtProgram } from '../../support/built-program.ts'
+import { RespClient } from '../../support/redis.ts'
 import { temporaryDirectory, temporaryPath } from '../../support/temporary-directory.ts'
 import { runProcess } from '../../support/test-process.ts'
 import { patient, until } from '../../support/wait.ts'
 import { TorturedCluster } from '../../torture/tortured-cluster.ts'
-import { ServerProcess } from '../server-process.ts'
+import { redisFlags, ServerProcess } from '../server-process.ts'
 import { restartWith, statusAt, UpgradeLoad, urlOf } from './rolling-upgrade.ts'
 
 const project = join(import.meta.dirname, '..', '..', '..')
@@ -43,10 +45,12 @@ async function sunwise(program: string, ...words: string[]): Promise<string> {
   return stdout
 }
 
-test('The previous release upgrades to this build and back, with status and backups (nightly)', { skip }, async () => {
+test('The previous release upgrades to this build and back, and then raises its version (nightly)', {
+  skip,
+}, async () => {
   const [previous, current] = [buildPrevious(), builtProgram()]
   const [, build] = /^sunwise (\S+\+[0-9a-f]{8}\S*) /.exec(await sunwise(current, 'version'))!
-  await using cluster = new TorturedCluster({ ...options, program: previous })
+  await using cluster = new TorturedCluster({ ...options, program: previous, flags: redisFlags })
   await cluster.begin(3)
   const { nodes } = cluster
   const endpoints = nodes.map(urlOf)
@@ -57,12 +61,25 @@ test('The previous release upgrades to this build and back, with status and back
   for (const name of buckets) await client.bucket(name).put('saved', name)
   await using load = new UpgradeLoad([client, other])
 
-  const checkStatus = async (): Promise<void> => {
+  let redisCount = 0
+  /** Every node has the same database 0, which is the bucket `strong`. Version 1 splits an MSET. */
+  const checkRedis = async (version: number): Promise<void> => {
+    for (const { server } of nodes) {
+      using redis = await RespClient.connect(server!.redisPort)
+      assert.equal(await redis.callPatiently('GET', 'saved'), 'strong')
+      assert.equal(await redis.callPatiently('INCR', 'of redis'), ++redisCount)
+      assert.match(
+        JSON.stringify(await redis.callPatiently('MSET', 'a', 1, 'b', 2)),
+        version === 1 ? /OK/ : /CROSSSLOT/,
+      )
+    }
+  }
+  const checkStatus = async (version = clusterVersion): Promise<void> => {
     await load.advance()
     for (const { name, server } of nodes) {
       await until(`${name} has the reports of all nodes, and shows their builds`, async () => {
         const status = await statusAt(server!)
-        assert.equal(status.clusterVersion, clusterVersion)
+        assert.equal(status.clusterVersion, version)
         const shown = status.nodes.map(({ nodeId, version }) => `${nodeId} ${version}`).sort()
         const running = nodes.map(({ nodeId, server }) => `${nodeId} ${server!.ready.version}`).sort()
         return status.problems.length === 0 && shown.join() === running.join()
@@ -72,17 +89,20 @@ test('The previous release upgrades to this build and back, with status and back
         /^sunwise_peer_messages_malformed_total 0$/m,
       )
     }
+    await checkRedis(version)
   }
   const checkBackup = async (writer: string, endpoint: string, reader: string): Promise<void> => {
     const backups = temporaryPath()
     await sunwise(writer, 'backup', 'create', backups, '--endpoint', endpoint)
-    await using server = await ServerProcess.start(temporaryPath(), { program: reader })
+    await using server = await ServerProcess.start(temporaryPath(), { program: reader, flags: redisFlags })
     await sunwise(reader, 'backup', 'restore', backups, '--endpoint', server.ready.http)
     await using restored = connect({ endpoints: [server.ready.http], ...patient })
     for (const name of buckets) assert.equal((await restored.bucket(name).get('saved'))?.text(), name)
+    using redis = await RespClient.connect(server.redisPort)
+    assert.equal(await redis.callPatiently('GET', 'saved'), 'strong')
   }
 
-  for (const program of [current, previous]) {
+  for (const program of [current, previous, current]) {
     for (const node of nodes) {
       await restartWith(cluster, load, node, program)
       await checkStatus()
@@ -90,6 +110,11 @@ test('The previous release upgrades to this build and back, with status and back
       if (node === nodes[0]) await checkBackup(program, urlOf(node), program === current ? previous : current)
     }
   }
+  assert.match(await sunwise(current, 'cluster', 'upgrade', '--endpoint', endpoints[0]!), /refuses a Redis MSET/)
+  await checkStatus(supportedVersions.newest)
+  await restartWith(cluster, load, nodes[0]!, current)
+  await checkStatus(supportedVersions.newest)
+  await checkBackup(current, endpoints[0]!, current)
   await load.finish(() => cluster.recover())
   assert.deepEqual(cluster.wrong, [])
 })

@@ -97,7 +97,7 @@ async function startNode(
     await manage('PUT', `/v1/users/${user}`, { role: 'write', password })
     return (await manage('POST', '/v1/tokens', { user })).token
   }
-  await manage('PUT', '/v1/buckets/db1', { consistency: 'strong' })
+  for (const name of ['db0', 'db1']) await manage('PUT', `/v1/buckets/${name}`, { consistency: 'strong' })
   return { server, alice: await addUser('alice'), mallory: await addUser('mallory') }
 }
 

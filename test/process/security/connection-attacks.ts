@@ -73,7 +73,7 @@ export const connectionAttacks: readonly Attack[] = [
       await Promise.all([
         attacker.flood('redis', 200, attacker.auth + 'GET large\r\n'.repeat(10)),
         attacker.flood('redis', 20, attacker.auth + 'GETEX large\r\n'.repeat(10)),
-        attacker.flood('http', 200, head('GET /v1/kv/strong/large', `Bearer ${attacker.token}`).repeat(10)),
+        attacker.flood('http', 200, head('GET /v1/kv/db0/large', `Bearer ${attacker.token}`).repeat(10)),
       ])
     },
   },

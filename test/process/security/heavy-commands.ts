@@ -63,7 +63,7 @@ export const heavyCommands: readonly Attack[] = [
       const client = await attacker.redis()
       const patterns = times(4000, () => `*[${'q'.repeat(4000)}]`)
       for (let round = 0; round < 3; round++) assertTooMuchWork(await client.call('CONFIG', 'GET', ...patterns))
-      await client.call('MSET', ...times(100, (index) => [`${index}${'a'.repeat(2000)}`, 1]).flat())
+      await Promise.all(times(100, (index) => client.call('SET', `${index}${'a'.repeat(2000)}`, 1)))
       await onConnections(attacker, 8, async (each) =>
         assertTooMuchWork(await each.call('KEYS', `*${'a'.repeat(1000)}b`)),
       )
@@ -123,7 +123,7 @@ export const heavyCommands: readonly Attack[] = [
       for (const key of keys) assert.equal(await client.call('SETRANGE', key, 999_999, 'a'), 1_000_000)
       const checks = JSON.stringify(keys.map((key) => ({ op: 'check', key, ifMatch: '*' })))
       // Together they read 9.6 GB, so the last ones wait longer than the default timeout.
-      const send = () => request(attacker, 'POST', '/v1/transaction/strong?timeout=60s', checks)
+      const send = () => request(attacker, 'POST', '/v1/transaction/db0?timeout=60s', checks)
       for (const { status } of await Promise.all(times(300, send))) assert.equal(status, 200)
     },
   },
@@ -149,7 +149,7 @@ export const heavyCommands: readonly Attack[] = [
   {
     name: 'pipelines of EXPIRE and APPEND on large values',
     run: async (attacker) => {
-      const keys = await withLargeValues(attacker, 'strong')
+      const keys = await withLargeValues(attacker, 'db0')
       const pipeline = keys.flatMap((key) => [commandText(['APPEND', key, 'a']), commandText(['EXPIRE', key, 1000])])
       await attacker.flood('redis', 200, attacker.auth + pipeline.join('').repeat(2))
     },

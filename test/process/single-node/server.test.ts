@@ -161,7 +161,7 @@ test('--redis serves the bucket strong, with the same rules for its address as -
   const client = await RespClient.connect(server.redisPort)
   await client.call('SET', 'greeting', 'hello')
   client.close()
-  assert.equal((await server.request('GET', '/v1/kv/strong/greeting')).body.toString(), 'hello')
+  assert.equal((await server.request('GET', '/v1/kv/db0/greeting')).body.toString(), 'hello')
   assert.match((await server.request('GET', '/metrics')).body.toString(), /requests_total\{protocol="redis".*\} 1\n/)
   await using second = new ServerProcess(temporaryPath(), { flags: ['--redis', `127.0.0.1:${server.redisPort}`] })
   assert.equal(failureOf(await second.end()).code, 'ADDRESS_IN_USE')

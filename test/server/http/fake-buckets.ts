@@ -7,6 +7,7 @@ import type { BucketAdmin, Callback, ResolvedBucket } from '../../../src/model/r
 import { bucketOf } from '../../support/bucket.ts'
 
 export class FakeBuckets implements BucketAdmin {
+  redisBucket = 'db0'
   readonly #buckets = new Map<string, ResolvedBucket>()
 
   constructor() {
@@ -50,6 +51,11 @@ export class FakeBuckets implements BucketAdmin {
     const bucket = withProperties(present, properties)
     this.#buckets.set(name, bucket)
     done(undefined, { bucket, created: false })
+  }
+
+  setRedisBucket(name: string, _requester: unknown, done: Callback<undefined>): void {
+    this.redisBucket = name
+    done(undefined, undefined)
   }
 
   delete(name: string, _requester: unknown, done: Callback<undefined>): void {

@@ -115,6 +115,7 @@ export class Harness {
       }),
       requestIdPrefix: 'test-',
       health: { liveProblems: () => this.live, readyProblems: () => this.ready, readyWarnings: () => this.warnings },
+      clusterVersion: () => 1,
       upgrade: (_, done) => done(undefined, { previous: 1, clusterVersion: 1 }),
       status: (sinceMs, { name }, done) => done(undefined, { ...emptyStatus, atMs: sinceMs ?? 0, summary: name }),
       metrics: async () => 'metric 1\n',

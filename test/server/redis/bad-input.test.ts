@@ -8,7 +8,7 @@ import { commandText, type Resp, RespClient, startRedisServer } from '../../supp
 import { within } from '../../support/wait.ts'
 import { cases, scale, seed } from '../../tier.ts'
 
-const writes = ['SET k changed', 'DEL k', 'INCRBY n 5', 'MSET k 1 n 2', 'FLUSHDB SYNC', 'EXPIRE k 0'].map((line) =>
+const writes = ['SET k changed', 'DEL k', 'INCRBY n 5', 'MSET k 1 {k}n 2', 'FLUSHDB SYNC', 'EXPIRE k 0'].map((line) =>
   line.split(' '),
 )
 const badLengths = ['-1', '', 'x', '1.0', ' 1', '+1', '4294967296', '536870912', '9'.repeat(30)]
@@ -41,7 +41,7 @@ test('Redis port: damaged frames get errors, and change nothing (slow)', { timeo
   const server = await startRedisServer({ logger: testLog(log), slowRequestMs: Limits.timeoutMsMax })
   t.after(() => server.close())
   using witness = await RespClient.connect(server.port)
-  await witness.call('MSET', 'k', 'kept', 'n', '1')
+  await Promise.all([witness.call('SET', 'k', 'kept'), witness.call('SET', 'n', '1')])
   const logged = log.length
   let left = cases(10_000)
   const attack = async (random: SeededRandom): Promise<void> => {

@@ -6,6 +6,7 @@ import assert from 'node:assert/strict'
 import { existsSync, readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { isDeepStrictEqual } from 'node:util'
+import { connect } from '../../../src/client/connect.ts'
 import { keysOf } from '../../../src/model/redis/command.ts'
 import { commands } from '../../../src/server/redis/command-table.ts'
 import { unsupportedRefusalOf } from '../../../src/server/redis/commands/unsupported.ts'
@@ -53,6 +54,9 @@ const sorted = (reply: Resp): Resp => (Array.isArray(reply) ? reply.map(sorted).
 async function failureOf(port: number, { command, result, sort_result, skipped }: Case): Promise<string | undefined> {
   using client = await RespClient.connect(port)
   assert.equal(await client.call('flushall'), 'OK')
+  // Database 1 allows an MSET across slots. The other cases must show what a database refuses by default.
+  if (command.some((line) => /^mset /i.test(line)) && !command.map(argsOf).some(needsOneSlot))
+    await client.call('select', 1)
   const normal = sort_result ? sorted : (reply: Resp) => reply
   for (const [index, line] of command.entries()) {
     const reply = await client.call(...argsOf(line))
@@ -68,6 +72,8 @@ test('Every case of a supported command has the replies of Redis (slow)', { skip
   const cases: Case[] = JSON.parse(readFileSync(path, 'utf8'))
   const server = await startRedisServer()
   t.after(() => server.close())
+  await using store = connect({ endpoints: [`http://127.0.0.1:${server.address.port}`] })
+  await store.putBucket('db1', { consistency: 'strong', nonAtomicMulti: true })
   const groups = new Map<string, { passed: number; total: number }>()
   const failures = new Map<string, string>()
   let unsupported = 0

@@ -53,6 +53,7 @@ test('Redis connection: a pipeline on one key is one request', async () => {
 
 test('Redis connection: an error says whether the write may have applied', async () => {
   await using harness = await RedisHarness.start()
+  harness.bucket.nonAtomicMulti = true
   using client = await harness.connect()
   harness.held = []
   const replies = pipeline(client, 'SET a 1', 'SET b 1', 'SET c 1', 'MSET a 1 b 1')
@@ -180,6 +181,7 @@ test('Redis connection: pipelined commands on one key do not share the limits of
 
 test('Redis connection: MSET says that it is incomplete if a later part of one slot is refused', async () => {
   await using harness = await RedisHarness.start()
+  harness.bucket.nonAtomicMulti = true
   using client = await harness.connect()
   harness.held = []
   const reply = client.call('MSET', ...Array.from({ length: 300 }, (_, at) => [`{a}${at}`, 'v']).flat())

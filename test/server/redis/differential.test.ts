@@ -113,7 +113,7 @@ describe('Sunwise replies like redis-server (slow)', { skip }, () => {
     ports = [server.port, port]
     // The random transactions have keys of one slot, or of several.
     await using client = connect({ endpoints: [`http://127.0.0.1:${server.address.port}`] })
-    await client.putBucket('strong', { nonAtomicMulti: true })
+    await client.putBucket('db0', { consistency: 'strong', nonAtomicMulti: true })
   })
   after(() => held.disposeAsync())
 

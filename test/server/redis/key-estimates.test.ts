@@ -37,7 +37,7 @@ test('DBSIZE stops listing at its limit, and returns the estimate unless it has 
   const cursor = new Uint8Array(16)
   const countWith = (pages: number, estimate: number): Promise<number> => {
     const list = async () => ({ keys: { length: pageKeys }, cursor: --pages > 0 ? cursor : undefined })
-    const services = { list, buckets: { find: (name: string) => ({ name }) } }
+    const services = { list, buckets: { find: (name: string) => ({ name }), redisBucket: 'strong' } }
     const server = { services, keyEstimates: { current: async () => statusWith(estimate).buckets } }
     const client = { server, database: 0, signal: {}, caller: Caller.anonymous, recorded: {} }
     return countKeys(client as unknown as RedisClient)

@@ -41,6 +41,7 @@ test('Rights: commands that wait in a pipeline are checked again', async () => {
 
 test('Rights: a command on many slots stops between its parts', async () => {
   await using harness = await RedisHarness.start()
+  harness.bucket.nonAtomicMulti = true
   using client = await harness.connect()
   const release = await sendHeld(harness, client, `MSET ${numbered('k', 200).join(' v ')} v`)
   demote(harness, 'read')

@@ -3,6 +3,7 @@
 import type { SunwiseError } from '../../../src/base/errors.ts'
 import type { EpochMs, MonotonicMs } from '../../../src/base/ids.ts'
 import { PauseMonitor } from '../../../src/base/pause-monitor.ts'
+import { supportedVersions } from '../../../src/cluster/cluster-version.ts'
 import { textOf } from '../../../src/model/redis/binary-text.ts'
 import { runCommandSequence } from '../../../src/model/redis/command-sequence.ts'
 import type {
@@ -96,7 +97,8 @@ export class RedisHarness implements AsyncDisposable {
       scheduler: new Scheduler(clock),
       pauses: this.pauses,
       router: this.router,
-      buckets: { find: (name: string) => this.findBucket(name) },
+      buckets: { find: (name: string) => this.findBucket(name), redisBucket: 'strong' },
+      clusterVersion: () => supportedVersions.newest,
       authenticator: this.authenticator,
       health: { readyProblems: () => [] },
       clock,

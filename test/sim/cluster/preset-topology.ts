@@ -36,7 +36,8 @@ export function topologyOf(
   return {
     clusterId: presetClusterId,
     epoch: 1,
-    clusterVersion: supportedVersions.oldest,
+    clusterVersion: supportedVersions.newest,
+    redisBucket: 'strong',
     members,
     voters: votersOf(members, home),
     replicationFactor,

@@ -120,7 +120,7 @@ export function BucketDialog({ before, onDone, onClose }: Props) {
           value={bucket.valueBytesMax || ''}
           onText={(text) => setBucket({ ...chosen, valueBytesMax: Number(text) })}
         />
-        <Field label="Redis MULTI and RENAME across slots">
+        <Field label="Redis MULTI, MSET and RENAME across slots">
           {choice('nonAtomicMulti', [false, true], ['Refuse', 'Run step by step'])}
         </Field>
         {isMerging && (

@@ -5,7 +5,9 @@
 import { formatDurationMs } from '../../../base/duration.ts'
 import { hasProperties } from '../../../cluster/topology/buckets.ts'
 import type { RequestedBucketProperties } from '../../../model/bucket-shape.ts'
+import { redisBucketName, strongBucketName } from '../../../model/names.ts'
 import type { ResolvedBucket } from '../../../model/requests.ts'
+import type { HttpContext } from '../http-context.ts'
 import { forbidden, withCaller } from '../requests/access.ts'
 import { bodySchema } from '../requests/json-body.ts'
 import { jsonResponse, type Route, responding, respondWith } from '../route.ts'
@@ -56,24 +58,53 @@ const listBuckets: Route = {
   access: 'monitor',
   summary: 'Lists buckets and their properties',
   responses: {
-    200: jsonResponse('The buckets that the user has a role in', whole({ buckets: listOf(bucketSchema) })),
+    200: jsonResponse(
+      'The buckets that the user has a role in',
+      whole({ buckets: listOf(bucketSchema), redisBucket: { ...text, description: 'the bucket of Redis database 0' } }),
+    ),
   },
-  handle: listing(bucketJson),
+  handle: listing(bucketJson, ({ services, buckets }) => services.redisBucket ?? buckets.redisBucket),
 }
 
 const backUpBuckets: Route = {
   ...listBuckets,
   operationId: 'backUpBuckets',
   path: '/v1/backup/buckets',
-  summary: 'Lists buckets for a backup: valueBytesMax is null unless a bucket sets it',
-  handle: listing((bucket) => ({ ...bucketJson(bucket), valueBytesMax: bucket.ownValueBytesMax ?? null })),
+  summary: 'Lists buckets for a backup: valueBytesMax is null unless a bucket sets it, and --redis-bucket is ignored',
+  handle: listing(
+    (bucket) => ({ ...bucketJson(bucket), valueBytesMax: bucket.ownValueBytesMax ?? null }),
+    ({ buckets }) => buckets.redisBucket,
+  ),
 }
 
-function listing(jsonOf: typeof bucketJson): Route['handle'] {
+const restoreSettings: Route<{ readonly redisBucket: string }> = {
+  operationId: 'restoreSettings',
+  method: 'PUT',
+  path: '/v1/backup/settings',
+  access: 'admin',
+  summary: 'Gives the store the settings of a backup: the bucket of Redis database 0',
+  body: bodySchema(
+    {
+      redisBucket: {
+        enum: [redisBucketName, strongBucketName],
+        description: `${redisBucketName} or ${strongBucketName}`,
+      },
+    },
+    ['redisBucket'],
+  ),
+  responses: { 200: jsonResponse('The settings', whole({ redisBucket: text })) },
+  errors: ['CONFLICT', 'QUORUM_NOT_MET'],
+  handle(request, { body: { redisBucket } }) {
+    const respond = responding(request, () => respondWith(request, { redisBucket }))
+    request.httpContext.buckets.setRedisBucket(redisBucket, request.requester, respond)
+  },
+}
+
+function listing(jsonOf: typeof bucketJson, redisBucketOf: (context: HttpContext) => string): Route['handle'] {
   return (request) =>
     withCaller(request, (caller) => {
       const buckets = request.httpContext.buckets.all().filter(({ name }) => caller.may('monitor', name))
-      respondWith(request, { buckets: buckets.map(jsonOf) })
+      respondWith(request, { buckets: buckets.map(jsonOf), redisBucket: redisBucketOf(request.httpContext) })
     })
 }
 
@@ -139,4 +170,11 @@ const deleteBucket: Route = {
   },
 }
 
-export const bucketRoutes: readonly Route[] = [listBuckets, getBucket, putBucket, deleteBucket, backUpBuckets]
+export const bucketRoutes: readonly Route[] = [
+  listBuckets,
+  getBucket,
+  putBucket,
+  deleteBucket,
+  backUpBuckets,
+  restoreSettings,
+]

@@ -34,8 +34,7 @@ export function numbered(prefix: string, count: number): string[] {
 }
 
 export async function setAll(client: RespClient, keys: readonly string[]): Promise<void> {
-  for (let at = 0; at < keys.length; at += 200)
-    assert.equal(await client.call('MSET', ...keys.slice(at, at + 200).flatMap((key) => [key, 'v'])), 'OK')
+  for (const reply of await Promise.all(keys.map((key) => client.call('SET', key, 'v')))) assert.equal(reply, 'OK')
 }
 
 /** Scans to the end, with the next client for each call. `between` runs after each call. */

@@ -113,7 +113,7 @@ test('refuses long channels and large messages', async () => {
 
 test('publishing needs the role write, and a user who is limited to buckets has no channels (slow)', async () => {
   await putUser('reader', { role: 'read' })
-  await putUser('limited', { role: 'write', buckets: ['strong'] })
+  await putUser('limited', { role: 'write', buckets: ['db0'] })
   using reader = await logIn('reader')
   using limited = await logIn('limited')
   assert.match(errorOf(await reader.call('PUBLISH', 'c', 'x')), /^NOPERM/)
@@ -121,7 +121,7 @@ test('publishing needs the role write, and a user who is limited to buckets has 
   const commands = ['SUBSCRIBE c', 'PSUBSCRIBE *', 'SSUBSCRIBE c', 'PUBLISH c x', 'SPUBLISH c x']
   for (const command of [...commands, 'PUBSUB CHANNELS', 'PUBSUB NUMSUB c', 'PUBSUB NUMPAT'])
     assert.match(errorOf(await limited.call(...command.split(' '))), /^NOPERM .* channels/)
-  await putUser('reader', { role: 'read', buckets: ['strong'] })
+  await putUser('reader', { role: 'read', buckets: ['db0'] })
   await assert.rejects(reader.next(), /closed/)
 })
 

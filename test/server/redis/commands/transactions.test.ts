@@ -147,10 +147,10 @@ test('MULTI: concurrent transfers lose nothing, and no reader sees half of one (
   for (const client of clients) client.close()
 })
 
-test('Many keys: MSET, MGET and DEL take any slots, and other commands take one (slow)', async () => {
+test('Many keys: MGET and DEL take any slots, and other commands take one (slow)', async () => {
   using client = await RespClient.connect(server.port)
   const keys = Array.from({ length: 600 }, (_, at) => (at % 2 === 0 ? `{one}${at}` : `any${at}`))
-  assert.equal(await client.call('MSET', ...keys.flatMap((key) => [key, key])), 'OK')
+  await Promise.all(keys.map((key) => client.call('SET', key, key)))
   assert.deepEqual(await client.call('MGET', ...keys), keys)
   assert.deepEqual(await run(client, 'RENAME any1 any3, MSETNX x 1 y 1, MSET x 1 y, EXISTS x'), [
     'CROSSSLOT',

@@ -18,7 +18,7 @@ test('A script has only the rights of its user (slow)', async (t) => {
     const response = await fetch(`http://127.0.0.1:${server.address.port}/v1/users/${role}`, {
       method: 'PUT',
       headers: { authorization: `Basic ${btoa(`root:${password}`)}`, 'content-type': 'application/json' },
-      body: JSON.stringify({ role, buckets: ['strong'], password }),
+      body: JSON.stringify({ role, buckets: ['db0'], password }),
     })
     assert.ok(response.ok, await response.text())
   }

@@ -48,6 +48,8 @@ const followedElsewhere = [
   // test/process/operations/upgrade.test.ts
   /run: sunwise cluster upgrade/,
   /run "sunwise cluster upgrade" after each/,
+  // test/process/operations/redis-bucket.test.ts
+  /Run "sunwise cluster upgrade" first/,
   // test/process/cluster/healing.test.ts
   /end this warning with "sunwise cluster remove/,
 ]

@@ -5,7 +5,6 @@ import type { LifecycleRecord } from '../../../../src/member/lifecycle/lifecycle
 /** `own`: the cluster that the node would found. */
 export function simRecordOf(catalog: Catalog, own: ReturnType<LifecycleRecord['cluster']>): LifecycleRecord {
   return {
-    isNew: false,
     isEmpty: () => true,
     cluster: () => {
       const joined = catalog.get('joining')

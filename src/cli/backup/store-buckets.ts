@@ -1,0 +1,11 @@
+/** Reads the buckets of a store, as a backup keeps them. */
+import type { HttpClient } from '../../client/http-client.ts'
+import { redisBucketIn, rowsOf } from '../document.ts'
+import type { BucketSettings } from './backup-format.ts'
+
+export type StoreBuckets = { readonly buckets: readonly BucketSettings[]; readonly redisBucket: string }
+
+export async function storeBucketsOf(client: HttpClient): Promise<StoreBuckets> {
+  const { document } = await client.admin('GET', 'backup/buckets')
+  return { buckets: rowsOf(document, 'buckets') as readonly BucketSettings[], redisBucket: redisBucketIn(document) }
+}

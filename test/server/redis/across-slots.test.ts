@@ -1,0 +1,44 @@
+/** previous-release.test.ts shows that MSET is split as long as the cluster version is 1. */
+import assert from 'node:assert/strict'
+import { after, before, test } from 'node:test'
+import { connect } from '../../../src/client/connect.ts'
+import { Limits } from '../../../src/config.ts'
+import { RespClient, startRedisServer } from '../../support/redis.ts'
+import { errorOf, numbered } from './commands/fixture.ts'
+
+let server: Awaited<ReturnType<typeof startRedisServer>>
+before(async () => {
+  server = await startRedisServer()
+})
+after(() => server.close())
+
+const mset = (client: RespClient, keys: readonly string[], value: string) =>
+  client.call('MSET', ...keys.flatMap((key) => [key, value]))
+const ofSeveralSlots = ['a', 'b', 'c', 'd']
+const tooMany = numbered('{one}', Limits.transactionOperationsMax + 1)
+
+test('MSET: a strong bucket refuses one that cannot be atomic, also before its first write creates it', async () => {
+  using client = await RespClient.connect(server.port)
+  for (const state of ['missing', 'created']) {
+    const command = `sunwise bucket create db0${state === 'missing' ? ' --consistency strong' : ''} --non-atomic-multi`
+    assert.match(errorOf(await mset(client, ofSeveralSlots, 'x')), RegExp(`^CROSSSLOT .*: ${command}$`))
+    assert.match(errorOf(await mset(client, tooMany, 'x')), RegExp(`^ERR MSET cannot be atomic.*: ${command}$`))
+    assert.equal(await client.call('EXISTS', ...ofSeveralSlots, ...tooMany), 0)
+    assert.equal(await mset(client, ['{two}a', '{two}b'], 'x'), 'OK')
+  }
+  assert.equal(await mset(client, tooMany.slice(1), 'x'), 'OK')
+})
+
+test('MSET: it takes any keys with nonAtomicMulti, and in the other kinds of buckets', async () => {
+  await using store = connect({ endpoints: [`http://127.0.0.1:${server.address.port}`] })
+  await store.putBucket('db1', { consistency: 'strong', nonAtomicMulti: true })
+  await store.putBucket('db2', { conflict: 'lww' })
+  await store.putBucket('db3', { conflict: 'merge' })
+  using client = await RespClient.connect(server.port)
+  const keys = [...ofSeveralSlots, ...tooMany]
+  for (const database of [1, 2, 3]) {
+    await client.call('SELECT', database)
+    assert.equal(await mset(client, keys, 'x'), 'OK')
+    assert.deepEqual(await client.call('MGET', ...keys), Array(keys.length).fill('x'))
+  }
+})
