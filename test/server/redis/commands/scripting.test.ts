@@ -244,3 +244,16 @@ test('A transaction whose script is stopped changes nothing (slow)', async () =>
   assert.match(errorIn(await client.call('exec')), /was stopped/)
   assert.equal(await client.call('exists', 'undone'), 0)
 })
+
+// This needs the stack of a worker thread. That of the main thread is too small for optimized code.
+test('The deepest nesting of C functions damages nothing (slow)', async () => {
+  const nested = (depth: number, innermost: string): Promise<Resp> => {
+    const script = `local function f(n) if n == 0 then return ${innermost} end
+      return (string.gsub('a', 'a', function() return f(n - 1) end)) end return f(${depth})`
+    return client.call('eval', script, 0)
+  }
+  assert.equal(await nested(60, "'inner'"), 'inner')
+  assert.match(errorIn(await nested(1000, "'inner'")), /^ERR C stack overflow/)
+  const deepJson = "cjson.decode_max_depth(1e9) and select(2, pcall(cjson.decode, string.rep('[', 1e5)))"
+  assert.match(String(await nested(180, deepJson)), /^Found too many nested data structures/)
+})

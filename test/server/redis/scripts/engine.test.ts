@@ -126,13 +126,3 @@ test('Engine: a command takes further arguments beside all that unpack returns',
   const args = run("local t = {} for i = 1, 7999 do t[i] = i end return server.call('a', 'b', unpack(t))")
   assert.deepEqual(args, ['a', 'b', ...Array.from({ length: 7999 }, (_, index) => String(index + 1))])
 })
-
-test('Engine: the deepest nesting of C functions damages nothing', () => {
-  const nested = (depth: number, innermost: string): Resp =>
-    run(`local function f(n) if n == 0 then return ${innermost} end
-      return (string.gsub('a', 'a', function() return f(n - 1) end)) end return f(${depth})`)
-  assert.equal(nested(60, "'inner'"), 'inner')
-  assert.match(String(nested(1000, "'inner'")), /^ERR C stack overflow/)
-  const deepJson = "cjson.decode_max_depth(1e9) and select(2, pcall(cjson.decode, string.rep('[', 1e5)))"
-  assert.match(String(nested(180, deepJson)), /^Found too many nested data structures/)
-})
