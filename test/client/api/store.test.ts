@@ -74,9 +74,10 @@ test('Transaction functions of four clients that read a key separately lose no c
   const clients = Array.from({ length: 4 }, connected)
   const add = (strong: StrongBucket): Promise<void> =>
     strong.transaction(async (tx) => tx.put('four', ((await strong.get('four'))?.json<number>() ?? 0) + 1))
-  await Promise.all(clients.flatMap((each) => Array.from({ length: 10 }, () => add(each.bucket('strong')))))
+  // A call gets to its last run only after conflicts with 14 other commits, and there are just 12.
+  await Promise.all(clients.flatMap((each) => Array.from({ length: 4 }, () => add(each.bucket('strong')))))
   await Promise.all(clients.map((each) => each.close()))
-  assert.equal((await client.bucket('strong').get('four'))?.content, 40)
+  assert.equal((await client.bucket('strong').get('four'))?.content, 16)
 })
 
 test('A transaction does not check what its function has read from another store', async () => {

@@ -166,12 +166,8 @@ export class RetryLoop<Call extends RetriedCall> implements CallOwner {
 }
 
 /** Waits after a conflict. More conflicts mean more writers, so it waits longer, but leaves time to try again. */
-export function pause(
-  call: RetriedCall,
-  attemptMs: number,
-  conflicts = call.conflicts,
-  leftMs = call.leftMs,
-): Promise<void> {
+function pause(call: RetriedCall, attemptMs: number): Promise<void> {
+  const { conflicts, leftMs } = call
   const spareMs = Math.max(0, leftMs - 2 * attemptMs)
   const pauseMsMax = Math.min(attemptMs * backoffDelay(pauseFactor, conflicts), spareMs / 4)
   return call.sleep(Math.random() * pauseMsMax)

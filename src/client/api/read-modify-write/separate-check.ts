@@ -13,14 +13,18 @@
  *   other calls, but never the other way round. A function may need a pool of the application that
  *   an `update` occupies, so that update must not wait for the function.
  *
+ * With so few runs, exponential backoff would starve a call while another process commits one call
+ * after another. So while other processes compete, new calls pause longest, and leave gaps for those
+ * that have had conflicts. Only a call that still loses tries to outwait the other writers.
+ *
  * As in retry-loop.ts, a default limit starts again when the queue advances, and after a conflict,
  * which shows that the store serves another writer. The runs that had a conflict still add up.
  */
 import { Limits } from '../../../config.ts'
+import { partitionOfKey } from '../../../model/slots.ts'
 import { awakeNow, deadlineOf, nowFor, onDeadline } from '../back-pressure/time-limit.ts'
 import type { OwnKey } from '../to-bytes.ts'
 import type { CallLimits, RetriedCall } from './retried-call.ts'
-import { pause } from './retry-loop.ts'
 import type { BucketOfStore } from './separate-calls.ts'
 import type { TransactionKey } from './transaction-key.ts'
 import { KeyTurn, TurnQueues } from './turns.ts'
@@ -35,6 +39,11 @@ const runsMsMaxWithSignal = 800
 /** Once the check has ended, the function runs again only if the call has time for this many runs. */
 const spareRunsMin = 4
 
+/** The longest pause of a call, in durations of a run, by the number of its conflicts. */
+const pauseRunsMax: readonly number[] = [8, 6, 4, 3, 2, 1, 0, 1, 0, 1, 32, 64, 128, 128, 128, 0]
+/** Other writers count as competing for the duration of this many runs after a conflict. */
+const contentionRuns = 64
+
 /** What the checked calls of one store share. */
 export class CheckedTurns extends TurnQueues {
   /**
@@ -42,6 +51,8 @@ export class CheckedTurns extends TurnQueues {
    * because the calls for a key that is written constantly would use up their runs one after another.
    */
   isFutile = false
+  /** By partition: when the latest conflict was, in awake time, and how long its run took. */
+  readonly conflicts = new Map<number, { readonly atMs: number; readonly runMs: number }>()
 }
 
 export type CheckedCall = CallLimits & {
@@ -95,7 +106,7 @@ export class SeparateCheck {
   async waitForRepeat(keys: readonly OwnKey[], runMs: number): Promise<boolean> {
     const [call, { bucket, queues, signal }] = [this.#call, this.#request]
     this.#runMs = runMs
-    if (this.#turn.wait === undefined) this.#recordConflict()
+    if (this.#turn.wait === undefined) this.#recordConflict(keys)
     this.#stopTimer ??= onDeadline(
       () => this.#onTimer(),
       () => this.end(),
@@ -104,7 +115,8 @@ export class SeparateCheck {
     if (this.#turn.wait !== undefined) {
       await call.waitFor(this.#turn.wait)
       this.#advancedAtMs = this.#turn.advancedAtMs
-    } else if (this.#isActive) await pause(call, runMs, this.#conflicts, this.#leftMs)
+    }
+    await this.pause(keys, runMs)
     while (this.#isActive) {
       this.#yielding = new KeyTurn(queues.turns, bucket.name)
       this.#yielding.yieldTo(keys)
@@ -123,10 +135,23 @@ export class SeparateCheck {
     this.#yielding?.leave()
   }
 
-  #recordConflict(): void {
+  /** Leaves a gap for other processes, if they compete for the partition of `keys`. */
+  async pause(keys: readonly OwnKey[], ownRunMs: number): Promise<void> {
+    const conflict = this.#request.queues.checkedTurns.conflicts.get(partitionOf(keys))
+    if (conflict === undefined) return
+    // The first run of a burst is slower than the others, and a slow function must not delay fast ones.
+    const runMs = Math.min(ownRunMs, conflict.runMs)
+    if (!this.#isActive || awakeNow() - conflict.atMs > contentionRuns * runMs) return
+    const pauseMsMax = Math.min(runMs * pauseRunsMax[this.#conflicts]!, this.#leftMs / 4)
+    if (pauseMsMax > 0) await this.#call.sleep(Math.random() * pauseMsMax)
+  }
+
+  #recordConflict(keys: readonly OwnKey[]): void {
+    const { checkedTurns } = this.#request.queues
+    checkedTurns.conflicts.set(partitionOf(keys), { atMs: awakeNow(), runMs: this.#runMs })
     this.#conflicts++
     this.#lostMs += this.#runMs
-    if (this.#request.queues.checkedTurns.isFutile) return
+    if (checkedTurns.isFutile) return
     this.#advancedAtMs = awakeNow()
     this.#turn.recordProgress()
   }
@@ -151,3 +176,6 @@ export class SeparateCheck {
     return this.#leftMs
   }
 }
+
+/** All keys of a transaction are in one partition. */
+const partitionOf = (keys: readonly OwnKey[]): number => partitionOfKey(Buffer.from(keys[0]!))

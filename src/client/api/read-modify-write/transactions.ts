@@ -124,13 +124,17 @@ class TransactionRun {
     this.#check ??= new SeparateCheck(this.#request, this.#call)
     const check = this.#check
     const checked = check.select(separatelyRead, this.#runs)
-    const keys = keysOf(checked)
-    const result = check.claim(keys) ? await this.#commit(attempt, checked) : 'outdated'
+    const [keys, runMs] = [keysOf(checked), awakeNow() - beganMs]
+    const hasTurn = check.claim(keys)
+    // Later runs have paused before they began.
+    if (hasTurn && this.#runs === 1 && keys.length > 0) await check.pause(keys, runMs)
+    const sentAtMs = awakeNow()
+    const result = hasTurn ? await this.#commit(attempt, checked) : 'outdated'
     if (result === 'committed') check.recordCommit({ wasChecked: checked.length > 0 })
     if (result !== 'outdated') return result
     // Other calls must not wait for a call that waits for its check.
     this.#request.turn.leave()
-    if ((await check.waitForRepeat(keys, awakeNow() - beganMs)) || this.#call.isSettled) return 'repeat'
+    if ((await check.waitForRepeat(keys, runMs + awakeNow() - sentAtMs)) || this.#call.isSettled) return 'repeat'
     check.recordCommit({ wasChecked: false })
     return await this.#commit(attempt)
   }
