@@ -44,7 +44,7 @@ async function droppedEndsAt(server: ServerProcess): Promise<string | undefined>
  * then drop the commands and count them. Such a round shows nothing, so another follows.
  */
 async function runToEnd(server: ServerProcess, reader: RespClient, send: (tag: string) => unknown): Promise<string> {
-  for (let round = 0; round < 5; round++) {
+  for (let round = 0; round < 10; round++) {
     const tag = `{${++tags}}`
     const dropped = await droppedEndsAt(server)
     const hasEnded = async (): Promise<boolean> => (await reader.call('EXISTS', `${tag}end`)) === 1
@@ -191,6 +191,8 @@ for (const [setup, start] of Object.entries(setups)) {
     test('strong: a transaction, a script and a message take effect after a close', async () => {
       using reader = await connectTo(last, databases.strong)
       using subscriber = await RespClient.connect(first.redisPort)
+      // Loading the engine for the first script can take long enough to count as a pause.
+      await subscriber.callPatiently('EVAL', 'return 1', 0)
       await subscriber.call('SUBSCRIBE', 'done')
       const tag = await runToEnd(first, reader, (tag) => {
         const transaction = ['MULTI', `INCR ${tag}a`, `INCR ${tag}b`, 'EXEC']
