@@ -37,7 +37,7 @@ export type Stored<Content> = {
 }
 
 /** An entry that may be served. It is stale if it has `staleTags`. */
-export type Found<Content> = Stored<Content> & { readonly staleTags: readonly string[] }
+export type CheckedEntry<Content> = Stored<Content> & { readonly staleTags: readonly string[] }
 
 /** When a build was made, and when the first of its servers used the store. */
 export type BuildTimes = { readonly builtAtMs: number; readonly startedAtMs: number }
@@ -67,13 +67,13 @@ export class TaggedCache {
    * Returns undefined if there is no entry, and null if there is one that must not be served, as
    * when one of its tags or of `moreTags` has expired it.
    */
-  async get<Content>(key: string, moreTags: readonly string[]): Promise<Found<Content> | undefined | null> {
+  async get<Content>(key: string, moreTags: readonly string[]): Promise<CheckedEntry<Content> | undefined | null> {
     const bytes = await this.#entries.get(`entry:${key}`)
     return bytes && (await this.check(deserialize(bytes) as Stored<Content>, moreTags))
   }
 
   /** Returns null if one of the entry's tags or of `moreTags` has expired it. */
-  async check<Content>(stored: Stored<Content>, moreTags: readonly string[]): Promise<Found<Content> | null> {
+  async check<Content>(stored: Stored<Content>, moreTags: readonly string[]): Promise<CheckedEntry<Content> | null> {
     const { bucket, limits } = this.#keys
     const tags = [...new Set([...stored.tags, ...moreTags])]
     const keys = tags.map((tag) => this.#keys.storedKey(`tag:${tag}`))

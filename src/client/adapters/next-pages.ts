@@ -6,9 +6,9 @@ import { type Cached, NextBuild, type ServerContext } from './next-build.ts'
 import {
   type BuildTimes,
   buildMsMax,
+  type CheckedEntry,
   type Durations,
   entryMsMax,
-  type Found,
   nowMs,
   type TaggedCache,
 } from './next-cache.ts'
@@ -102,7 +102,11 @@ export class Pages {
     return isFetch(context) ? `fetch ${key}` : `build ${this.#build?.id} ${key}`
   }
 
-  async #builtPage(key: string, context: IncrementalContext, server: ServerContext): Promise<Found<Cached> | null> {
+  async #builtPage(
+    key: string,
+    context: IncrementalContext,
+    server: ServerContext,
+  ): Promise<CheckedEntry<Cached> | null> {
     const times = await this.#buildTimes()
     const content = await this.#build?.page(key, context, server)
     if (!times || !content) return null
