@@ -74,9 +74,14 @@ test('Writes do not share a connection with those of another bucket or level, wh
   await using server = await ScriptedServer.start()
   await using client = await clientOf(server)
   server.onRequest = holding('late')
-  const late = Promise.allSettled([client.put('late1', 'v', { w: 'all' }), client.bucket('strong').put('late2', 'v')])
+  const job = new AbortController()
+  const { signal } = job
+  const late = Promise.allSettled([
+    client.put('late1', 'v', { w: 'all', signal }),
+    client.bucket('strong').put('late2', 'v', { signal }),
+  ])
   await client.put('healthy', 'v')
-  await client.close()
+  job.abort()
   await late
 })
 
@@ -126,10 +131,11 @@ test('Waiting writes never hold all connections, and those that were not sent ha
     if (isProxy) server.readyLines = ''
     await using client = await clientOf(server, { connectionsMax: 4 })
     server.onRequest = holding('late')
+    const job = new AbortController()
     const failures: Promise<[string, string]>[] = []
     const write = (key: string): void => {
       failures.push(
-        client.put(key, 'v').then(
+        client.put(key, 'v', { signal: job.signal }).then(
           () => assert.fail(),
           ({ outcome }) => [key, outcome],
         ),
@@ -143,6 +149,7 @@ test('Waiting writes never hold all connections, and those that were not sent ha
       return sockets() >= 3 && writes().length < failures.length - 3
     })
     assert.equal(sockets(), 3)
+    job.abort()
     await client.close()
     const sent = writes().map(({ key }) => key)
     for (const [key, outcome] of await Promise.all(failures)) {
@@ -210,9 +217,12 @@ test('A large value and a list delay no small call', async () => {
   await using server = await ScriptedServer.start()
   await using client = await clientOf(server)
   server.onRequest = (request) => request.key.startsWith('k') && request.respond()
-  const held = Promise.allSettled([client.put('large', new Uint8Array(100_000)), client.list().next()])
+  const job = new AbortController()
+  const { signal } = job
+  const held = Promise.allSettled([client.put('large', new Uint8Array(100_000), { signal }), client.list().next()])
   await Promise.all([client.put('k', 'v'), readAll(client, keysOf(3)), arrival(server, 6)])
   assert.equal(server.socketsUsed >= 4, true)
+  job.abort()
   await client.close()
   await held
 })
