@@ -3,9 +3,11 @@
  * environment. No error shows a secret.
  */
 
-import { readFileSync } from 'node:fs'
 import { SunwiseError } from '../base/errors.ts'
 import { TextDecoder } from './api/text-codecs.ts'
+
+/** With an import, `next build` would copy the whole project into a standalone build. */
+const { readFileSync } = process.getBuiltinModule('node:fs')
 
 export type Credentials = {
   /** A token from `sunwise token create`. Default: `SUNWISE_TOKEN`. */
