@@ -483,8 +483,9 @@ export type BucketProperties = {
   /** Maximum size of a value in bytes. The server's limit, by default 1 MiB, also applies. */
   readonly valueBytesMax?: number | undefined
   /**
-   * Allows a Redis `MULTI` or `RENAME` that cannot be atomic, such as one across slots. `MULTI` then
-   * runs command by command, and `RENAME` copies the key and deletes it. By default both are refused.
+   * Allows a Redis `MULTI`, `MSET` or `RENAME` that cannot be atomic, such as one across slots.
+   * `MULTI` then runs command by command, `MSET` slot by slot, and `RENAME` copies the key and
+   * deletes it. By default they are refused, except `MSET` in a bucket that is not strong.
    */
   readonly nonAtomicMulti?: boolean | undefined
   /**
