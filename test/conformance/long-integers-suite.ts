@@ -43,6 +43,15 @@ export function longIntegersSuite(name: string, open: () => Store): void {
     assert.equal((await strong.get('long update'))!.json<{ id: number }>().id, Number(id))
   })
 
+  integerTest('a long integer that a change turns into a string keeps its digits', async (strong) => {
+    const asText = (post: unknown) => ({ ...(post as object), id: String((post as { id: number }).id) })
+    await strong.put('long to text', `{"id":${id}}`, json)
+    assert.equal((await strong.update('long to text', asText)).text(), `{"id":"${id}"}`)
+    const beside = `{"likes":1,"id":${id},"other":"${Number(id)}"}`
+    await strong.put('long beside text', beside, json)
+    assert.equal((await strong.update('long beside text', liked)).text(), beside.replace(':1,', ':2,'))
+  })
+
   integerTest('a change fails if two long integers are the same number', async (strong, store) => {
     const post = `{"likes":1,"ids":[${id},1234567890123456790]}`
     await strong.put('long twins', post, json)

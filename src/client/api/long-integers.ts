@@ -54,11 +54,13 @@ export class LongIntegers {
     // Rounding has also swallowed whatever the function has added to such a counter.
     if (found.counter !== undefined && isUnsafe(Number(text))) throw rounded(key, found.counter)
     const restored = text.replace(tokens, (token) => {
-      const literals = found.literals.get(token)
-      if (literals === undefined) return token
+      // A function that turns an id into a string has made a new string of the rounded number.
+      const quote = token.startsWith('"') ? '"' : ''
+      const literals = found.literals.get(quote === '' ? token : token.slice(1, -1))
+      if (literals === undefined || found.strings.has(token)) return token
       const [first, second] = literals
       if (second !== undefined) throw rounded(key, `${first} and ${second} to the same value`)
-      return first!
+      return quote + first + quote
     })
     return restored === text ? value : new Uint8Array(valueToBytes(restored))
   }
@@ -72,7 +74,7 @@ export class LongIntegers {
       const text = parsedTexts.get(value)
       if (text === undefined) continue
       this.#watched!.delete(value)
-      this.#found ??= { texts: new Set(), literals: new Map(), counter: undefined }
+      this.#found ??= { texts: new Set(), literals: new Map(), strings: new Set(), counter: undefined }
       addLiterals(this.#found, text)
     }
     return this.#found
@@ -83,6 +85,8 @@ type Found = {
   readonly texts: Set<string>
   /** The stored forms of each unsafe number, by the form that JSON.stringify gives it. */
   readonly literals: Map<string, Set<string>>
+  /** The stored strings that look like such a number, with their quotes. */
+  readonly strings: Set<string>
   /** A rounded integer that is a whole value. */
   counter: string | undefined
 }
@@ -90,7 +94,9 @@ type Found = {
 function addLiterals(found: Found, text: string): void {
   found.texts.add(text)
   for (const [token] of text.matchAll(tokens)) {
-    if (token.length < digitsMin || !isUnsafe(Number(token))) continue
+    if (token.length < digitsMin) continue
+    if (token.startsWith('"') && isUnsafe(Number(token.slice(1, -1)))) found.strings.add(token)
+    if (!isUnsafe(Number(token))) continue
     const written = String(Number(token))
     found.literals.set(written, (found.literals.get(written) ?? new Set<string>()).add(token))
     if (written !== token && token === text.trim()) found.counter = token
