@@ -32,7 +32,8 @@ class BlindKeyspace extends Keyspace {
 }
 
 export const needsStrongBucket = new Refusal(
-  'ERR the bucket of this database is available, not strong. It allows only reads, DEL, and SET without conditions',
+  'ERR the bucket of this database is available, not strong. It allows only reads, DEL, MSET, and SET without ' +
+    'conditions. SELECT another database, or delete the bucket and create it with --consistency strong',
   'bucket_kind',
 )
 

@@ -14,9 +14,9 @@ const namedInSummaryMax = 3
 
 const elsewhere = 'turn off the part of the application that needs this, or give that part a Redis'
 
-/** `nonAtomicMulti` helps only these two commands. A bucket that does not exist yet must be created as a strong one. */
+/** `nonAtomicMulti` helps only these commands. A bucket that does not exist yet must be created as a strong one. */
 function nonAtomicAdvice({ command, bucket }: Kind, hasBucket: boolean): string | undefined {
-  if (command !== 'MULTI' && command !== 'RENAME') return undefined
+  if (command !== 'MULTI' && command !== 'MSET' && command !== 'RENAME') return undefined
   const kind = hasBucket ? '' : ' --consistency strong'
   return `if it need not be atomic, run: sunwise bucket create ${bucket}${kind} --non-atomic-multi`
 }

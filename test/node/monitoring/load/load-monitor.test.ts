@@ -350,10 +350,10 @@ test('Refusals: a flood of kinds is counted exactly, within the limits, and disp
   assert.ok(fixture.events.length <= 2 * eventMessagesMax + 1, `${fixture.events.length} lines`)
 })
 
-test('Refusals: the advice for a MULTI creates a missing bucket as a strong one, and changes no other kind', async () => {
+test('Refusals: the advice for a MULTI or MSET creates a missing bucket as a strong one, and changes no other kind', async () => {
   const fixture = new Fixture()
-  for (const bucket of ['carts', 'db1'])
-    fixture.threads[0]!.refusal({ reason: 'cross_slot', command: 'MULTI', user: '', bucket })
+  for (const [bucket, command] of Object.entries({ carts: 'MSET', db1: 'MULTI' }))
+    fixture.threads[0]!.refusal({ reason: 'cross_slot', command, user: '', bucket })
   const commands = (await fixture.monitor.gather(admin)).refusals.map(({ advice }) => advice.split('run: ')[1])
   assert.deepEqual(commands, [
     'sunwise bucket create carts --non-atomic-multi',

@@ -100,7 +100,11 @@ test('A user who is not an admin may put a bucket only if that changes nothing (
     const response = await harness.call('PUT', `/v1/buckets/${name}`, { headers, body: JSON.stringify(body) })
     assert.equal(response.status, status, `${name} ${JSON.stringify(body)}`)
   }
-  assert.deepEqual(await harness.json('GET', '/v1/buckets', { headers }), { httpStatus, buckets: [present] })
+  assert.deepEqual(await harness.json('GET', '/v1/buckets', { headers }), {
+    httpStatus,
+    buckets: [present],
+    redisBucket: 'db0',
+  })
 })
 
 test('Without valid credentials, every route but the health checks responds with 401 (slow)', async () => {
