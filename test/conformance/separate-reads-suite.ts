@@ -136,6 +136,25 @@ export function separateReadsSuite(name: string, open: () => Store): void {
     assert.equal(await numberAt(strong, key), -1)
   })
 
+  separateTest('ends its check in time for a short signal, and for an enclosing call (slow)', async (strong) => {
+    // One after another, 100 of these would need ten seconds.
+    const inner = (options?: CallOptions): Promise<void> =>
+      strong.transaction(async (tx) => {
+        await strong.get('separate inner')
+        await delay(100)
+        tx.put('separate inner', 1)
+      }, options)
+    let outers = 0
+    await times(100, () => strong.transaction(() => inner()))
+    await times(100, () => strong.update(`separate outer ${outers++}`, () => inner(), { timeoutMs: 4000 }))
+    let runs = 0
+    const { signal } = new AbortController()
+    const slow = (tx: Transaction) =>
+      strong.get('separate short').then(() => delay(250, tx.put('separate short', ++runs)))
+    await times(3, () => strong.transaction(slow, { signal }))
+    assert.equal(runs, 3)
+  })
+
   separateTest('commits without the check after half of its time limit (slow)', async (strong) => {
     const key = 'separate slow'
     const slowPut = (tx: Transaction): Promise<void> => delay(600).then(() => tx.put(key, -1))

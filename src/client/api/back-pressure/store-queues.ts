@@ -9,6 +9,7 @@ import { SunwiseError } from '../../../base/errors.ts'
 import { Limits } from '../../../config.ts'
 import { sleep } from '../../../os/real-time.ts'
 import type { MaybePromise } from '../maybe-async.ts'
+import { SeparateCalls } from '../read-modify-write/separate-calls.ts'
 import { CallQueue, type QueueGroup } from './call-queue.ts'
 import { awakeNow } from './time-limit.ts'
 import { KeyOrder } from './waiting-call.ts'
@@ -93,9 +94,13 @@ export class StoreQueues implements QueueGroup {
     return (this.#byName.get(name) ?? this.#create(name, isUrgent)).at(levels)
   }
 
-  /** Call this before a call starts. @throws CLOSED */
+  /**
+   * Call this before a call starts. While `close` waits for a transaction, its function may still
+   * make calls, because it may have to run again. @throws CLOSED
+   */
   checkOpen(): void {
-    if (this.#isClosed) throw new SunwiseError('CLOSED', 'The store is closed')
+    if (this.#isClosed && !(this.longCalls > 0 && SeparateCalls.isInRun))
+      throw new SunwiseError('CLOSED', 'The store is closed')
   }
 
   /** Runs a call that `close` must wait for even while it has no request in a queue. Rejects with CLOSED. */

@@ -7,6 +7,7 @@
  * own. It counts while the function awaits anything but the reads of its transaction.
  */
 
+import { AsyncLocalStorage } from 'node:async_hooks'
 import { type ErrorCode, SunwiseError } from '../../../base/errors.ts'
 import { Limits } from '../../../config.ts'
 import { clearTimeout, setTimeout } from '../../../os/real-time.ts'
@@ -46,6 +47,12 @@ export const unfinished = Symbol('unfinished')
 /** A function keeps its turn for at least this long. The default limit of the calls behind it is five times that. */
 export const turnMsMin = 1000
 
+/** A signal does not reveal its deadline, so optional work must end this soon after the call. */
+export const spareMsWithSignal = 200
+
+/** The call whose function encloses the present code. */
+const enclosing = new AsyncLocalStorage<RetriedCall>()
+
 const separateWriteHint =
   'If the function writes a key that it has read with a separate call, it conflicts with itself, and each run repeats that write'
 
@@ -71,6 +78,8 @@ export class RetriedCall<Result = unknown> {
   readonly #resolvers = Promise.withResolvers<unknown>()
   #restartedAtMs = awakeNow()
   readonly #stopTimer: () => void
+  /** The call in whose function this one has started, until this one ends. */
+  #outer = enclosing.getStore()
 
   /** `key` is for error messages. A transaction has none. */
   constructor(limits: CallLimits, owner: CallOwner, key?: Key) {
@@ -91,6 +100,23 @@ export class RetriedCall<Result = unknown> {
     const advancedAtMs = isUrgent ? 0 : Math.max(this.#restartedAtMs, this.#owner.advancedAtMs)
     const leftMs = deadlineOf(calledAtMs, timeoutMs, advancedAtMs) - nowFor(timeoutMs)
     return timeoutMs === undefined ? Math.min(leftMs, Limits.timeoutMsDefault - this.functionMs) : leftMs
+  }
+
+  /**
+   * The time that this call may spend on optional work without failing a call that encloses it, which
+   * keeps half of its limit. It is infinite if there is none.
+   */
+  get outerSpareMs(): number {
+    const outer = this.#outer
+    if (outer === undefined || outer.isSettled) return Infinity
+    const { calledAtMs, timeoutMs, signal } = outer.#limits
+    const ofSignal = signal === undefined ? Infinity : calledAtMs + spareMsWithSignal - nowFor(timeoutMs)
+    return Math.min(outer.leftMs - (timeoutMs ?? Limits.timeoutMsDefault) / 2, ofSignal, outer.outerSpareMs)
+  }
+
+  /** Calls the application's function, so that the calls which it starts know this one. */
+  enclose<Value>(run: () => Value): Value {
+    return enclosing.run(this, run)
   }
 
   get functionMs(): number {
@@ -215,6 +241,7 @@ export class RetriedCall<Result = unknown> {
 
   #settle(): void {
     this.isSettled = true
+    this.#outer = undefined
     this.#stopTimer()
     const { signal } = this.#limits
     if (signal !== undefined) removeAbortListener(signal, this.#abort)

@@ -50,6 +50,11 @@ export class SeparateCalls {
     return runs?.filter((run) => run.#isOpen && run.#bucket.store === store && run.#bucket.name === name) ?? none
   }
 
+  /** Whether the present code belongs to a function that is running. */
+  static get isInRun(): boolean {
+    return enclosing.getStore()?.some((run) => run.#isOpen) ?? false
+  }
+
   /** Calls the function in a context that leads to this object. */
   run<Result>(decide: () => Result): Result {
     const outer = enclosing.getStore()?.filter((run) => run.#isOpen) ?? none

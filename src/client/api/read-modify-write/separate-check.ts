@@ -8,7 +8,8 @@
  * But the function may be correct without the check. It may only log what it has read, or the read
  * may belong to another caller. So the check must not fail any call, and has two safeguards:
  *
- * - It ends after a few runs, or half of the time limit. The call then commits without it.
+ * - It ends after a few runs, or half of the time limit, also that of a call whose function has
+ *   started this one. The call then commits without it.
  * - Checked calls take turns among themselves, in queues of their own. They wait for the turns of
  *   other calls, but never the other way round. A function may need a pool of the application that
  *   an `update` occupies, so that update must not wait for the function.
@@ -24,7 +25,7 @@ import { Limits } from '../../../config.ts'
 import { partitionOfKey } from '../../../model/slots.ts'
 import { awakeNow, deadlineOf, nowFor, onDeadline } from '../back-pressure/time-limit.ts'
 import type { OwnKey } from '../to-bytes.ts'
-import type { CallLimits, RetriedCall } from './retried-call.ts'
+import { type CallLimits, type RetriedCall, spareMsWithSignal } from './retried-call.ts'
 import type { BucketOfStore } from './separate-calls.ts'
 import type { TransactionKey } from './transaction-key.ts'
 import { KeyTurn, TurnQueues } from './turns.ts'
@@ -34,8 +35,6 @@ import { KeyTurn, TurnQueues } from './turns.ts'
  * read, and a signal may abort the call at any time.
  */
 const lastRun = { usual: 16, withSignal: 3, ofIncrement: 2 } as const
-/** A signal does not reveal its deadline, so all runs must end this soon. That suits a deadline of a second. */
-const runsMsMaxWithSignal = 800
 /** Once the check has ended, the function runs again only if the call has time for this many runs. */
 const spareRunsMin = 4
 
@@ -124,7 +123,7 @@ export class SeparateCheck {
       await call.waitFor(this.#yielding.wait)
     }
     call.restart()
-    return this.#isActive || (signal === undefined && call.leftMs > spareRunsMin * runMs)
+    return this.#isActive || (signal === undefined && Math.min(call.leftMs, call.outerSpareMs) > spareRunsMin * runMs)
   }
 
   /** Ends the check, with its waits and its turn. */
@@ -165,9 +164,10 @@ export class SeparateCheck {
     const { calledAtMs, timeoutMs, signal } = this.#request
     if (this.#turn.wait !== undefined) this.#advancedAtMs = this.#turn.advancedAtMs
     const [nowMs, halfMs] = [nowFor(timeoutMs), (timeoutMs ?? Limits.timeoutMsDefault) / 2]
-    const leftMs = deadlineOf(calledAtMs, timeoutMs, this.#advancedAtMs) - halfMs - nowMs
+    const ownMs = deadlineOf(calledAtMs, timeoutMs, this.#advancedAtMs) - halfMs - nowMs
+    const leftMs = Math.min(ownMs, this.#call.outerSpareMs - this.#runMs)
     if (this.#lostMs >= halfMs) return 0
-    return signal === undefined ? leftMs : Math.min(leftMs, calledAtMs + runsMsMaxWithSignal - this.#runMs - nowMs)
+    return signal === undefined ? leftMs : Math.min(leftMs, calledAtMs + spareMsWithSignal - this.#runMs - nowMs)
   }
 
   /** Returns the time until the check ends. The wait for the turn must not use up the call's default limit. */

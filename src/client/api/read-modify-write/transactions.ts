@@ -84,7 +84,10 @@ class TransactionRun {
     this.#runs++
     try {
       // A function that loses its turn continues like a first attempt, whose commit finds any conflict.
-      const result = await this.#loop.waitForFunction(call, attempt.run(decide))
+      const result = await this.#loop.waitForFunction(
+        call,
+        call.enclose(() => attempt.run(decide)),
+      )
       if (result === unfinished) return []
       const { separatelyRead } = attempt
       const commit =

@@ -168,7 +168,7 @@ class UpdateQueue {
         const values = state.values.map((value) => new ValueResult(key, value))
         const integers = new LongIntegers()
         for (const { value } of values) integers.watch(value)
-        const work = caller.runInAsyncScope(() => next(values))
+        const work = caller.runInAsyncScope(() => call.enclose(() => next(values)))
         const value = isPromise(work)
           ? await (isFirst ? this.#waitInTurn(call, work) : call.waitFor(work, endMs))
           : work

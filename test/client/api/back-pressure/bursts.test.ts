@@ -46,6 +46,11 @@ for (const kind of ['library', 'client']) {
       strong.batch(keysOf('batch').map((key) => ({ op: 'put', key, value: 'v' }))),
       strong.update('update', () => delay(20, 'v')),
       strong.transaction((tx) => delay(20).then(() => tx.put('function', 'v'))),
+      ...keysOf('')
+        .slice(0, 20)
+        .map(() =>
+          strong.transaction(async (tx) => tx.put('count', ((await strong.get('count'))?.json<number>() ?? 0) + 1)),
+        ),
       typed.put('schema', 'v'),
       typed.transaction([], [{ op: 'put', key: 'list', value: 'v' }]),
       store.clear({ prefix: 'old' }),
@@ -56,7 +61,8 @@ for (const kind of ['library', 'client']) {
     await Promise.all([writes, closed])
     await embedded.close()
     await using again = await open({ dir, ...small })
-    assert.equal((await Array.fromAsync(again.bucket('strong').list({ values: false }))).length, 2 * 2001 + 4)
+    assert.equal((await Array.fromAsync(again.bucket('strong').list({ values: false }))).length, 2 * 2001 + 5)
+    assert.equal((await again.bucket('strong').get('count'))!.json(), 20)
     assert.equal(await again.has('old'), false)
   })
 }
