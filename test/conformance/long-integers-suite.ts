@@ -108,7 +108,13 @@ export function longIntegersSuite(name: string, open: () => Store): void {
     class Filter {
       declare color?: string
       describe(): string {
-        return this.color ?? '#fff'
+        return this.color ?? this.#fallback()
+      }
+      get isEmpty(): boolean {
+        return this.color === undefined
+      }
+      #fallback(): string {
+        return `color: #fff`
       }
     }
     for (const value of [new Money(), new Price(), new Compiled(), { prices: [new Money()] }]) {

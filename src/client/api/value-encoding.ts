@@ -124,8 +124,8 @@ function lossInParts(value: object, depth: number): Loss | undefined {
   return undefined
 }
 
-/** A private name in the source of a class, or the forms that compilers give it for older engines. */
-const privateField = /(?<![\w'"`])#[\p{ID_Start}_$]|\.set\(this\b|private\w*\(this\b/iu
+/** The use of a private field in the source of a class, or the forms that compilers give it for older engines. */
+const privateField = /\.#[\p{ID_Continue}$]+(?![\p{ID_Continue}$(])|\.set\(this\b|private\w*\(this\b/iu
 
 /**
  * Whether JSON would show an instance as `{}` although it has state. Private fields cannot be
@@ -136,10 +136,8 @@ function hasOnlyHiddenState(instance: object): boolean {
     if (Object.hasOwn(instance, name) && Reflect.get(instance, name) !== undefined) return false
   if (Reflect.ownKeys(instance).length > Object.keys(instance).length) return true
   // The last prototype is that of all objects, possibly of another realm.
-  for (let own = Object.getPrototypeOf(instance); own && Object.getPrototypeOf(own); own = Object.getPrototypeOf(own)) {
-    if (Object.values(Object.getOwnPropertyDescriptors(own)).some((member) => member.get !== undefined)) return true
+  for (let own = Object.getPrototypeOf(instance); own && Object.getPrototypeOf(own); own = Object.getPrototypeOf(own))
     if (privateField.test(String(own.constructor))) return true
-  }
   return false
 }
 
