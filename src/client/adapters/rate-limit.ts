@@ -70,6 +70,24 @@ const expressSettings = [
   ...['message', 'statusCode', 'handler'],
 ]
 
+/** By store and hash of the settings: the number of each function that has been given as `limit`. */
+const limitFunctions = new WeakMap<Store, Map<string, { readonly numbers: WeakMap<object, number>; count: number }>>()
+
+/**
+ * Returns the name of a limiter's count. A factory such as `(n) => rateLimit({ limit: () => n })`
+ * gives different limits the same source, so these are numbered in the order of their creation.
+ */
+function countNameOf(store: Store, settings: object): string {
+  const hash = hashOf(settings, expressSettings)
+  const limit: unknown = Reflect.get(settings, 'limit')
+  if (typeof limit !== 'function') return hash
+  const ofStore = limitFunctions.get(store) ?? new Map()
+  const known = ofStore.get(hash) ?? { numbers: new WeakMap(), count: 0 }
+  limitFunctions.set(store, ofStore.set(hash, known))
+  if (!known.numbers.has(limit)) known.numbers.set(limit, known.count++)
+  return `${hash}.${known.numbers.get(limit)}`
+}
+
 /**
  * Returns a store for one limiter. Limiters share their counts if they have the same settings, or
  * if you give them the same `prefix`.
@@ -97,7 +115,7 @@ export function expressRateLimitStore(store: Store, options: AdapterOptions = {}
     init(limiter: { readonly windowMs: number }): void {
       windowMs = limiter.windowMs
       if (options.prefix === undefined)
-        keys = new KeySpace(all.bucket, `${all.prefix}${hashOf(limiter, expressSettings)}:`, all.limits)
+        keys = new KeySpace(all.bucket, `${all.prefix}${countNameOf(store, limiter)}:`, all.limits)
       limiters.add(`${keys.prefix} ${windowMs}`)
       checkUnshared()
     },

@@ -28,6 +28,7 @@ test('Rate limiters share a count only if they are meant to (slow)', (t) =>
     'express: each set of settings has a count': async (store) => {
       const all = [
         ...[{ limit: 5 }, { limit: 100 }, { limit: 5, windowMs: 2 * windowMs }, { limit: () => 5 }, { limit: () => 6 }],
+        ...[5, 100].map((limit) => ({ limit: () => limit })),
         ...[{ skipSuccessfulRequests: true }, { keyGenerator: () => 'ada' }, { message: { error: 'Wait' } }],
       ]
       for (const total of [1, 2]) {
