@@ -11,6 +11,9 @@ import { type DataCommandGroup, fetchKeys, keyspaceOptionsOf, nothingWatched, ty
 import { writeInParts } from './parts.ts'
 import { expiryOptionsOf, writeOptionsOf } from './store-options.ts'
 
+/** True for DEL and UNLINK. */
+const isDelete = ({ acrossSlots }: DataCommand): boolean => acrossSlots === 'sum'
+
 /**
  * The keyspace of an available bucket. It refuses a write that depends on the stored value, such as
  * INCR, because another client could change the value between the read and the write. Only a delete
@@ -20,8 +23,7 @@ class BlindKeyspace extends Keyspace {
   #isBlind = false
 
   override run(command: DataCommand, args: readonly string[], replyBytesMax?: number): Reply {
-    // `sum` identifies DEL and UNLINK.
-    this.#isBlind = command.role === 'write' && command.acrossSlots !== 'sum'
+    this.#isBlind = command.role === 'write' && !isDelete(command)
     return super.run(command, args, replyBytesMax)
   }
 
@@ -50,7 +52,10 @@ export async function writeAvailable(
   const keyspace = new BlindKeyspace({ ...options, valueBytesMax: bucket.valueBytesMax, ttlMs: bucket.ttlMs })
   const replies = runCommands(keyspace, group)
   if (replies.length === 0) return replies
-  await writeInParts(client, [...keyspace.changes], ([key, content]) => {
+  // A key that looks absent is deleted too, because an earlier write of it may still be on its way.
+  const deleted = group.calls.slice(0, replies.length).flatMap(({ command, keys }) => (isDelete(command) ? keys : []))
+  const changes = new Map([...deleted.map((key) => [key, undefined] as const), ...keyspace.changes])
+  await writeInParts(client, [...changes], ([key, content]) => {
     // The keyspace has already applied the bucket's default time to live.
     const options = {
       ...writeOptionsOf(client),

@@ -143,10 +143,14 @@ for (const [setup, start] of Object.entries(setups)) {
           for (const close of ['destroy', 'resetAndDestroy', 'end'] as const) {
             const tag = await overtake(server, database, close, (tag) => ({
               earlier: setsOf(keysOf(tag, 4), 'before'),
-              late: [...setsOf(keysOf(tag, 3), 'late'), `DEL ${tag}3`],
-              later: [`SET ${tag}0 later`, `DEL ${tag}1`, `SET ${tag}3 later`],
+              late: [...setsOf(keysOf(tag, 3), 'late'), `DEL ${tag}3`, `SET ${tag}4 late`],
+              later: [`SET ${tag}0 later`, `DEL ${tag}1`, `SET ${tag}3 later`, `DEL ${tag}4`],
             }))
-            assert.deepEqual(await reader.call('MGET', ...keysOf(tag, 4)), ['later', null, 'late', 'later'], close)
+            assert.deepEqual(
+              await reader.call('MGET', ...keysOf(tag, 5)),
+              ['later', null, 'late', 'later', null],
+              close,
+            )
           }
         }
       })
