@@ -331,6 +331,7 @@ test('A node that is removed before it has served does not join again by itself 
   const node = cluster.add({ join })
   cluster.until('it knows that it has joined', () => node.isIn(node.topology), 1)
   node.sim.kill()
+  cluster.until('the first member knows that too', () => node.isIn(members[0]!.topology))
   assert.ifError(cluster.wait(members[0]!.change({ type: 'leave', nodeIds: [node.nodeId] })).error)
   cluster.settle(members)
   node.start()
