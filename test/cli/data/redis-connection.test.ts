@@ -120,7 +120,7 @@ test('import copies a hash whose fields do not expire, and fails if Redis does n
     ["-ERR unknown command 'HPTTL'\r\n", '{"a":"1","b":"2"}'],
   ] as const) {
     assert.equal((await importFrom('127.0.0.1', (await startFake(t, { ...hash, hpttl })).port)).code, 0)
-    const { output } = await succeed(`get key --bucket strong --endpoint http://127.0.0.1:${store.address.port}`)
+    const { output } = await succeed(`get key --bucket db0 --endpoint http://127.0.0.1:${store.address.port}`)
     assert.equal(output.trim(), expected)
   }
   const { port } = await startFake(t, { ...hash, hpttl: '-NOPERM hpttl\r\n' })
