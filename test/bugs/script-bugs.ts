@@ -5,7 +5,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'commits a script without a condition',
     patch: {
-      file: 'src/server/redis/scripts/script-runner.ts',
+      file: 'src/server/redis/scripts/slot-access.ts',
       find: 'etag === undefined ? { ifNoneMatch',
       replace: 'true ? {} : $&',
     },

@@ -8,6 +8,7 @@
  */
 import { Limits } from '../../../config.ts'
 import { integerOf } from '../../../model/redis/arguments.ts'
+import { toBytes } from '../../../model/redis/binary-text.ts'
 import type { Args } from '../../../model/redis/command.ts'
 import { isError, ok, Refusal, type Reply } from '../../../model/redis/reply.ts'
 import type { ResolvedBucket } from '../../../model/requests.ts'
@@ -121,7 +122,7 @@ async function runJob(
   if (typeof replies === 'string') throw new Refusal(replies, 'too_large')
   if (messages.length > 0) await publishInOrder(client, messages)
   return replies.map((reply, index) => {
-    if (!isError(reply)) return reply
+    if (typeof reply === 'string') return { type: 'encoded', bytes: toBytes(reply) }
     // The error was cloned from the script's thread, and has lost its class.
     const { text, reason, feature } = reply as Refusal
     const refusal = new Refusal(text, reason, feature)

@@ -8,8 +8,9 @@ import { RedisLimits } from '../../../config.ts'
 import type { Args } from '../../../model/redis/command.ts'
 import { replyTooLarge } from '../../../model/redis/keyspace.ts'
 import { isError, Refusal, type Reply, type RespVersion, type TypedReply } from '../../../model/redis/reply.ts'
-import { latin1Of, Sandbox } from './sandbox.ts'
+import { Sandbox } from './sandbox.ts'
 import { compileError, quoted, type Script } from './script.ts'
+import type { JobReply } from './task.ts'
 import { bootstrap, wrapper } from './wrapper.ts'
 
 export type Evaluation = {
@@ -25,11 +26,16 @@ export type Evaluation = {
 }
 
 const bufferOf = (text: string): Buffer => Buffer.from(text, 'latin1')
+/** After this many runs of scripts that it had to compile, an engine forgets the compiled ones. */
+const missesMax = 1024
 const malformed = new Refusal('ERR The script has run, but its reply is malformed')
 
 /** An engine must serve only one user in one bucket, because its memory may keep data of earlier scripts. */
 export class Engine {
   readonly #sandbox = new Sandbox(wrapper)
+  /** By SHA-1. The sandbox refuses a script that is invalid, or that does not fit into its snapshot. */
+  readonly #scripts = new Map<string, 'seen' | 'compiled' | 'refused'>()
+  #misses = 0
 
   /** The largest heap that any script has used. That memory stays resident. */
   get heapBytes(): number {
@@ -37,12 +43,12 @@ export class Engine {
   }
 
   /** @throws what `call` throws, or an error if Lua has run out of memory or stack */
-  evaluate({ script, keys, args, mode, seed, call }: Evaluation): Reply {
+  evaluate({ script, keys, args, mode, seed, call }: Evaluation): JobReply {
     let version: RespVersion = 2
     let failed: { readonly args: Args; readonly text: string } | undefined
-    // wrapper.ts takes the last two arguments off again, before the script sees ARGV.
-    const argv = [...args, script.body, String(mode)].map(bufferOf)
-    const bytes = this.#sandbox.run(bootstrap, keys.map(bufferOf), argv, seed, {
+    // wrapper.ts takes the last three arguments off again, before the script sees ARGV.
+    const argv = [...args, this.#isCompiled(script) ? '' : script.body, script.sha, String(mode)]
+    const text = this.#sandbox.run(bootstrap, keys, argv, seed, {
       call(args) {
         const reply = call(args)
         if (isError(reply)) failed = { args, text: reply.text }
@@ -52,14 +58,29 @@ export class Engine {
         version = wanted === 3 ? 3 : 2
       },
     })
-    if (bytes.length > RedisLimits.replyBytesMax) return replyTooLarge
-    const text = latin1Of(bytes)
+    if (text.length > RedisLimits.replyBytesMax) return replyTooLarge
     // The wrapper reports an error as `!LINE MESSAGE`. If the message is that of the latest failed
     // command, that command has ended the script, and the reply names it.
     const [, line, message = ''] = /^!(-?\d+) (.*)$/s.exec(text) ?? []
     if (line !== undefined) return errorOf(script, Number(line), message, message === failed?.text ? failed.args : [])
     if (!isOneReply(text, mode)) return malformed
-    return text[0] === '-' ? new Refusal(text.slice(1, -2)) : { type: 'encoded', bytes }
+    return text[0] === '-' ? new Refusal(text.slice(1, -2)) : text
+  }
+
+  /** Compiles a script into the sandbox's snapshot at its second run. Returns whether it is there. */
+  #isCompiled({ sha, body }: Script): boolean {
+    const scripts = this.#scripts
+    const state = scripts.get(sha)
+    if (state === 'compiled') return true
+    if (++this.#misses === missesMax) {
+      this.#misses = 0
+      scripts.clear()
+      this.#sandbox.forget()
+    }
+    scripts.set(sha, state === undefined ? 'seen' : 'refused')
+    if (state !== 'seen' || !this.#sandbox.keep(bootstrap, [body, sha, 'keep'])) return false
+    scripts.set(sha, 'compiled')
+    return true
   }
 }
 

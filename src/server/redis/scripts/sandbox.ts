@@ -15,8 +15,7 @@
  */
 import { hash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
-import { encodeArgs, encodeReply, LuaWasmModule, type ReplyValue } from 'lua-redis-wasm'
-import { ByteReader } from '../../../base/bytes.ts'
+import { encodeReply, LuaWasmModule, type ReplyValue } from 'lua-redis-wasm'
 import type { Args } from '../../../model/redis/command.ts'
 import { Heap, LuaType, type LuaValue, unexpectedLayout } from './heap-format.ts'
 import { Call, type CFunction, type Runtime } from './library/call.ts'
@@ -53,8 +52,8 @@ declare const WebAssembly: {
  * `cjson` to 8,000. Together those take less than 2 MiB.
  */
 const stackBytes = 4 * 1024 * 1024
-/** Covers what the allocator has written behind the stack. */
-const heapStartBytes = 16 * 1024
+/** Maximum size of the heap behind the stack in a snapshot. Every run copies it. */
+const keptHeapBytesMax = 128 * 1024
 /**
  * Effectively no limit, because a script could catch the error of a limit on instructions. Scripts
  * are limited by time instead (script-pool.ts).
@@ -63,6 +62,7 @@ const instructionsMax = 0x7fff_ffff
 /** Maximum number of arguments of a command. One `unpack` returns up to half as many. */
 const argumentsMax = 16_000
 const bulkType = 2
+const noResult = '\0'.repeat(8)
 /** Thrown for C's `longjmp`, with which Lua raises its errors. */
 const longJump = Symbol('longjmp')
 
@@ -78,6 +78,12 @@ const exporter = new WebAssembly.Module(
   Buffer.from('0061736d01000000 010601 60017f017f 020701 016d01660000 070501 01660000'.replaceAll(' ', ''), 'hex'),
 )
 
+/** The memory below and above the stack. */
+type Snapshot = readonly [Uint8Array, Uint8Array]
+
+/** What a run can call. */
+export type Host = { call(args: Args): ReplyValue; onSetResp(version: number): void }
+
 export class Sandbox {
   /**
    * The largest heap that any script has used. The untrusted instance reports this number, so use
@@ -89,13 +95,13 @@ export class Sandbox {
   readonly #stackTop: number
   /** Address of the variable in which the allocator keeps the end of the heap. */
   readonly #heapEndAt: number
-  /** The memory below and above the stack, as it was before the first script. */
-  readonly #initial: readonly [Uint8Array, Uint8Array]
+  /** The state after the setup, and the state from which each run starts. */
+  readonly #initial: Snapshot
+  #snapshot: Snapshot
   readonly #random = new Rand48()
   /** The text that `newString` is passing to Lua. */
   #newText: string | undefined
-  #call: ((args: Args) => ReplyValue) | undefined
-  #onSetResp: ((version: number) => void) | undefined
+  #host: Host | undefined
 
   /**
    * `setup` is Lua code that runs once, and may change the globals. Each run starts from the state
@@ -132,50 +138,105 @@ export class Sandbox {
     this.#heapEndAt = 4 * staticData.indexOf(Math.max(...changed))
     // Compiled C code expects a stack that is aligned to 16 bytes.
     this.#stackTop = (stack + stackBytes) & ~15
-    this.#initial = [this.#copy(0, stack), this.#copy(this.#stackTop, heapStartBytes)]
+    this.#initial = this.#snapshot = this.#takeSnapshot(stack)
   }
 
   /**
-   * Runs Lua code that returns a string, and then resets Lua to its initial state. What the code
+   * Runs Lua code that returns a string, and then resets Lua to its snapshot. What the code
    * saw may remain in free memory, so a sandbox must serve only one user in one bucket. `seed` has
    * 48 bits, and is for `math.random`.
    *
    * @throws what `call` throws, or an error if Lua has run out of memory or has misbehaved
    */
-  run(
-    code: string,
-    keys: readonly Buffer[],
-    args: readonly Buffer[],
-    seed: number,
-    host: { call(args: Args): ReplyValue; onSetResp(version: number): void },
-  ): Uint8Array {
-    const lua = this.#lua
-    this.#call = host.call
-    this.#onSetResp = host.onSetResp
+  run(code: string, keys: Args, args: Args, seed: number, host: Host): string {
+    this.#host = host
     this.#random.reset(seed)
     try {
-      lua._emscripten_stack_restore(this.#stackTop)
-      const [text, input, result] = [Buffer.from(code), encodeArgs([...keys, ...args]), this.#put(new Uint8Array(8))]
-      lua.eval_with_args(result, this.#put(text), text.length, this.#put(input), input.length, keys.length)
-      return this.#stringIn(result)
+      return this.#runWith(code, keys, args)
     } finally {
-      this.#call = this.#onSetResp = this.#newText = undefined
-      this.heapBytes = Math.max(this.heapBytes, this.#memory.readUInt32LE(this.#heapEndAt) - this.#stackTop)
-      this.#memory.set(this.#initial[0])
-      this.#memory.set(this.#initial[1], this.#stackTop)
+      this.#host = this.#newText = undefined
+      this.heapBytes = Math.max(this.heapBytes, this.#usedHeapBytes)
+      this.#restore()
     }
+  }
+
+  /**
+   * Runs trusted code, and makes its changes part of the snapshot. Returns false and changes nothing
+   * unless the code returns `kept`, and the snapshot stays small.
+   */
+  keep(code: string, args: Args): boolean {
+    try {
+      const isKept = this.#runWith(code, [], args) === 'kept' && this.#usedHeapBytes <= keptHeapBytesMax
+      if (isKept) this.#snapshot = this.#takeSnapshot(this.#initial[0].length)
+      return isKept
+    } finally {
+      this.#restore()
+    }
+  }
+
+  /** Undoes all calls of `keep`. */
+  forget(): void {
+    this.#snapshot = this.#initial
+    this.#restore()
+  }
+
+  get #usedHeapBytes(): number {
+    return this.#memory.readUInt32LE(this.#heapEndAt) - this.#stackTop
+  }
+
+  #takeSnapshot(stackStart: number): Snapshot {
+    return [this.#view(0, stackStart).slice(), this.#view(this.#stackTop, this.#usedHeapBytes).slice()]
+  }
+
+  #restore(): void {
+    this.#memory.set(this.#snapshot[0])
+    this.#memory.set(this.#snapshot[1], this.#stackTop)
+  }
+
+  #runWith(code: string, keys: Args, args: Args): string {
+    const lua = this.#lua
+    const memory = this.#memory
+    const all = keys.concat(args)
+    lua._emscripten_stack_restore(this.#stackTop)
+    const inputBytes = all.reduce((bytes, arg) => bytes + 4 + arg.length, 4)
+    const input = this.#allocate(inputBytes)
+    let at = memory.writeUInt32LE(all.length, input)
+    for (const arg of all) {
+      at = memory.writeUInt32LE(arg.length, at)
+      at += memory.write(arg, at, 'latin1')
+    }
+    const result = this.#putText(noResult)
+    lua.eval_with_args(result, this.#putText(code), code.length, input, inputBytes, keys.length)
+    return this.#stringIn(result)
   }
 
   /** Runs Lua code that returns a string, and keeps what it changes. */
   #evaluate(code: string): string {
-    const [text, result] = [Buffer.from(code), this.#put(new Uint8Array(8))]
-    this.#lua.eval(result, this.#put(text), text.length)
-    return latin1Of(this.#stringIn(result))
+    const result = this.#putText(noResult)
+    this.#lua.eval(result, this.#putText(code), code.length)
+    return this.#stringIn(result)
   }
 
-  #stringIn(result: number): Uint8Array {
-    const reply = this.#view(this.#memory.readUInt32LE(result), this.#memory.readUInt32LE(result + 4))
-    return reply[0] === bulkType ? new Uint8Array(reply.subarray(5)) : fail('has returned no string')
+  #stringIn(result: number): string {
+    const memory = this.#memory
+    const start = memory.readUInt32LE(result)
+    const end = start + memory.readUInt32LE(result + 4)
+    if (memory[start] !== bulkType || end > memory.length) fail('has returned no string')
+    return memory.toString('latin1', start + 5, end)
+  }
+
+  #argsAt(start: number, end: number): Args {
+    const memory = this.#memory
+    const count = memory.readUInt32LE(start)
+    if (count > argumentsMax) fail('has sent too many arguments')
+    const args: string[] = []
+    for (let at = start + 4; args.length < count; ) {
+      const next = at + 4 + memory.readUInt32LE(at)
+      if (next > Math.min(end, memory.length)) fail('has sent a malformed command')
+      args.push(memory.toString('latin1', at + 4, next))
+      at = next
+    }
+    return args
   }
 
   #replaceFunctions(heap: Heap, globals: LuaValue): void {
@@ -206,12 +267,12 @@ export class Sandbox {
 
   #allowedImports(): object {
     const call = (result: number, address: number, length: number): void =>
-      this.#respond(result, encodeReply(this.#call!(argsIn(this.#view(address, length)))))
+      this.#respond(result, encodeReply(this.#host!.call(this.#argsAt(address, address + length))))
     return {
       // Both return an error as a value. The Lua code in wrapper.ts raises it for `redis.call`.
       host_redis_call: call,
       host_redis_pcall: call,
-      host_redis_setresp: (version: number) => this.#onSetResp!(version),
+      host_redis_setresp: (version: number) => this.#host!.onSetResp(version),
       host_sha1hex: (result: number, address: number, length: number) => {
         const text = this.#newText ?? hash('sha1', this.#view(address, length))
         this.#newText = undefined
@@ -239,38 +300,26 @@ export class Sandbox {
   }
 
   #respond(result: number, bytes: Uint8Array): void {
-    const address = this.#put(bytes)
+    const address = this.#allocate(bytes.length)
+    this.#memory.set(bytes, address)
     this.#memory.writeUInt32LE(address, result)
     this.#memory.writeUInt32LE(bytes.length, result + 4)
   }
 
-  /** Copies bytes into Lua's heap, and returns their address. */
-  #put(bytes: Uint8Array): number {
-    const address = this.#lua.alloc(bytes.length)
-    this.#view(address, bytes.length).set(bytes)
+  /** Copies a text into Lua's heap, and returns its address. */
+  #putText(text: string): number {
+    const address = this.#allocate(text.length)
+    this.#memory.write(text, address, 'latin1')
     return address
   }
 
-  #copy(address: number, length: number): Uint8Array {
-    return new Uint8Array(this.#view(address, length))
+  #allocate(bytes: number): number {
+    return this.#lua.alloc(bytes) || fail('is out of memory')
   }
 
   #view(address: number, length: number): Uint8Array {
     return new Uint8Array(this.#memory.buffer, address, length)
   }
-}
-
-function argsIn(bytes: Uint8Array): Args {
-  const reader = new ByteReader(bytes)
-  const count = reader.u32()
-  if (count > argumentsMax) fail('has sent too many arguments')
-  const args = Array.from({ length: count }, () => latin1Of(reader.view()))
-  return reader.failed ? fail('has sent a malformed command') : args
-}
-
-/** Faster than `textOf` for large values. */
-export function latin1Of(bytes: Uint8Array): string {
-  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('latin1')
 }
 
 function fail(what: string): never {

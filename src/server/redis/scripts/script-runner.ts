@@ -3,40 +3,33 @@
  * EXEC that has scripts. The jobs of one user that wait for one slot on this thread form a
  * **group**:
  *
- * 1. One transaction reads their keys with the ETags, and locks the slot
- *    (model/versions/strong/slot-locks.ts).
- * 2. The pool runs the jobs on that copy. If the first job needs a key that it has not declared,
- *    steps 1 and 2 are repeated with that key.
- * 3. One transaction writes their changes if no key's ETag has changed, and releases the lock.
+ * 1. One request reads their keys with the ETags.
+ * 2. The pool runs the jobs on that copy (task-batches.ts). If the first job needs a key that it
+ *    has not declared, steps 1 and 2 are repeated with that key.
+ * 3. One request writes their changes if no key's ETag has changed.
  *
- * The check of the ETags makes a script atomic, and the lock only makes conflicts rare. If the
- * check fails, the group runs again. If the outcome of the commit is unknown, the group does not
- * run again, because its scripts could then apply twice.
+ * The check of the ETags makes a script atomic. If it fails, the group runs again. If the outcome of
+ * the commit is unknown, the group does not run again, because its scripts could then apply twice.
+ *
+ * After a conflict, and for undeclared keys, step 1 also locks the slot, and step 3 releases it
+ * (model/versions/strong/slot-locks.ts). So other writers cannot starve a script.
  *
  * A slot is one of the 16,384 groups into which keys are hashed, as in Redis Cluster. All keys of a
  * transaction must be in one slot.
  */
 import { SunwiseError } from '../../../base/errors.ts'
 import { ClusterLimits, Limits, RedisLimits } from '../../../config.ts'
-import { toBytes } from '../../../model/redis/binary-text.ts'
 import { Refusal } from '../../../model/redis/reply.ts'
-import type {
-  ETag,
-  ResolvedBucket,
-  TransactionResponse,
-  TransactOperation,
-  TransactRequestOptions,
-} from '../../../model/requests.ts'
-import type { Content } from '../../../model/versions/mutation.ts'
-import { discardBuffer } from '../../../os/response-buffers.ts'
+import type { ETag, ResolvedBucket } from '../../../model/requests.ts'
 import { FairQueue } from '../../fair-queue.ts'
 import type { Services } from '../../services.ts'
-import { notWritten } from '../errors.ts'
 import { commonSlotOf } from '../slots.ts'
-import { expiryOptionsOf } from '../store-options.ts'
+import { jobsMax } from './batch-progress.ts'
 import { quoted } from './script.ts'
 import { ScriptPool } from './script-pool.ts'
-import type { Job, Missing, ScriptJobResult, TaskResult } from './task.ts'
+import { type Copy, SlotAccess } from './slot-access.ts'
+import type { Job, Missing, ScriptJobResult, ScriptTask, TaskResult } from './task.ts'
+import { TaskBatches } from './task-batches.ts'
 
 /** Maximum number of groups that one serving thread runs at a time. Each holds a copy of its keys. */
 const scriptSlotsMax = 64
@@ -58,7 +51,7 @@ export type Submission = {
   readonly check: () => void
 }
 
-type Waiting = Submission & {
+type Waiting = Omit<Submission, 'queue'> & {
   readonly deadlineMs: number
   /** Whether the job gets a group to itself. Set after its group was refused, perhaps because of another job. */
   runsAlone: boolean
@@ -69,16 +62,12 @@ type Waiting = Submission & {
   readonly reject: (error: unknown) => void
 }
 
-/** A consistent snapshot of keys. Keys without a value have no ETag. */
-type Copy = { readonly contents: Map<string, Content | undefined>; readonly etags: Map<string, ETag> }
-
 /**
  * The time and the random seed of a group. They stay the same when it runs again with more keys,
  * because a script may compute the name of a key from them.
  */
 type Fixed = { readonly seed: number; readonly originMs: number; nowMs?: number }
 
-const groupJobsMax = 256
 /**
  * Maximum size of the snapshot that a group keeps while it waits for a thread. A larger one is
  * read only when a thread is free.
@@ -89,35 +78,18 @@ const tooLong = new Refusal(
   'too_large',
 )
 
-/** The lock of a group on its slot. A group that only reads takes none, because it commits nothing. */
-class GroupLock {
-  /** The options of a transaction that takes the lock, and of one that releases it. */
-  readonly taking: TransactRequestOptions
-  readonly ending: TransactRequestOptions
-  /** Defined while the lock may be held. Any key of the slot will do to release it. */
-  key: string | undefined
-
-  constructor(user: string, mayWrite: boolean) {
-    const slotLock = mayWrite ? { id: Math.floor(Math.random() * Number.MAX_SAFE_INTEGER), ends: false } : undefined
-    this.taking = { user, slotLock }
-    this.ending = { user, slotLock: slotLock && { id: slotLock.id, ends: true } }
-  }
-
-  /** Call this before `keys` are read with `taking`. Without a bucket, nothing is read or locked. */
-  recordRead(bucket: ResolvedBucket | undefined, keys: readonly string[]): void {
-    if (bucket !== undefined && this.taking.slotLock !== undefined) this.key ??= keys[0]
-  }
-}
+/** The jobs that wait for one slot. */
+type Queue = { jobs: Waiting[]; isContended: boolean }
 
 type RunnerServices = Pick<Services, 'router' | 'clock' | 'limits' | 'authenticator'>
 
 export class ScriptRunner {
   readonly #services: RunnerServices
   readonly #pool = new ScriptPool()
+  readonly #batches = new TaskBatches(this.#pool)
   /** The waiting jobs of each queue. The connections limit their number. */
-  readonly #queues = new Map<string, Waiting[]>()
+  readonly #queues = new Map<string, Queue>()
   readonly #groups = new FairQueue({ capacity: scriptSlotsMax })
-  readonly #threads = new FairQueue({ capacity: RedisLimits.scriptThreadsMax })
   /** A user's groups with large snapshots take one thread, because each thread keeps its peak memory. */
   readonly #largeCopies = new FairQueue({ userCapacity: 1 })
   /**
@@ -136,35 +108,48 @@ export class ScriptRunner {
   run(submission: Submission, timeoutMs: number = Limits.timeoutMsDefault): Promise<ScriptJobResult> {
     const { promise, resolve, reject } = Promise.withResolvers<ScriptJobResult>()
     const deadlineMs = this.#services.clock.monotonicMs() + timeoutMs
-    const waiting = { ...submission, deadlineMs, runsAlone: false, undeclared: [], hasEnded: false, resolve, reject }
-    const { user, database } = submission
+    const { user, database, bucketOf, job, keys, mayWrite, watched, check } = submission
+    const waiting = {
+      user,
+      database,
+      bucketOf,
+      job,
+      keys,
+      mayWrite,
+      watched,
+      check,
+      deadlineMs,
+      runsAlone: false,
+      undeclared: [],
+      hasEnded: false,
+      resolve,
+      reject,
+    }
     const name = `${user} ${database} ${submission.queue}`
     const queue = this.#queues.get(name)
-    if (queue !== undefined) queue.push(waiting)
-    else {
-      this.#queues.set(name, [waiting])
-      void this.#drain(user, name)
-    }
+    if (queue !== undefined) queue.jobs.push(waiting)
+    else void this.#drain(user, name, { jobs: [waiting], isContended: false })
     return promise
   }
 
   /** Runs the groups of a queue. The jobs that have not ended after their group stay at its front. */
-  async #drain(user: string, name: string): Promise<void> {
-    for (let queue = this.#queues.get(name)!; queue.length > 0; this.#queues.set(name, queue)) {
+  async #drain(user: string, name: string, queue: Queue): Promise<void> {
+    this.#queues.set(name, queue)
+    while (queue.jobs.length > 0) {
       await this.#groups.run(user, () => this.#runNext(queue))
-      queue = queue.filter(({ hasEnded }) => !hasEnded)
+      queue.jobs = queue.jobs.filter(({ hasEnded }) => !hasEnded)
     }
     this.#queues.delete(name)
   }
 
-  async #runNext(queue: readonly Waiting[]): Promise<void> {
-    let group = queue
+  async #runNext(queue: Queue): Promise<void> {
+    let group: readonly Waiting[] = queue.jobs
     try {
       // Load Lua before the slot is locked, because other requests would wait for that too.
       await this.#pool.start()
-      group = groupOf(this.#stillWanted(queue), [])
+      group = groupOf(this.#stillWanted(queue.jobs), [])
       const fixed = { seed: Math.floor(Math.random() * 2 ** 48), originMs: this.#originMs() }
-      if (group.length > 0) await this.#runGroup(group, [], fixed)
+      if (group.length > 0) await this.#runGroup(queue, group, [], fixed)
     } catch (thrown) {
       failGroup(group, thrown)
     }
@@ -194,19 +179,19 @@ export class ScriptRunner {
    * queue, so a plain `return` means that it runs again. `found` has the undeclared keys that the
    * first job is already known to need.
    */
-  async #runGroup(jobs: readonly Waiting[], found: readonly string[], fixed: Fixed): Promise<void> {
+  async #runGroup(queue: Queue, jobs: readonly Waiting[], found: readonly string[], fixed: Fixed): Promise<void> {
     const writer = jobs.find(({ mayWrite }) => mayWrite)
     const { user } = jobs[0]!
-    const lock = new GroupLock(user, writer !== undefined)
-    let bucket: ResolvedBucket | undefined
+    const slot = new SlotAccess(this.#services.router, user)
     try {
       for (let undeclared: readonly string[] | undefined = found; undeclared !== undefined; ) {
         const group = groupOf(jobs, undeclared)
         const keys = [...new Set([...group.flatMap((each) => each.keys), ...undeclared])]
-        if (keys.length > 0) bucket ??= await (writer ?? jobs[0]!).bucketOf()
-        lock.recordRead(bucket, keys)
-        const read = (readBytesMax?: number) => this.#read(bucket, keys, { ...lock.taking, readBytesMax })
-        const { outcome, copy } = await this.#readAndCompute(group, bucket, read, fixed)
+        if (keys.length > 0) slot.bucket ??= await (writer ?? jobs[0]!).bucketOf()
+        // The name of an undeclared key may come from another key, such as a counter. Without the
+        // lock, it could then change with every run.
+        if (writer !== undefined && (queue.isContended || undeclared.length > 0)) slot.lock()
+        const { outcome, copy } = await this.#readAndCompute(group, slot, keys, fixed)
         if (outcome === undefined) return
         if ('missing' in outcome) {
           undeclared = withMissingKeys(jobs[0]!, undeclared, outcome)
@@ -214,49 +199,58 @@ export class ScriptRunner {
           // keys has only now learned its slot, and must first wait in `#foundSlots`.
           if (keys.length > 0 || undeclared === undefined) continue
           const [{ database }, first] = [jobs[0]!, undeclared]
-          const slot = `${user} ${database} ${commonSlotOf(first)}`
-          return await this.#foundSlots.run(slot, () => this.#runGroup(jobs, first, fixed))
+          const name = `${user} ${database} ${commonSlotOf(first)}`
+          return await this.#foundSlots.run(name, () => this.#runGroup(queue, jobs, first, fixed))
         }
-        const ran = group.slice(0, outcome.results.length)
-        if (!this.#mayCommit(ran, fixed)) return
-        // Without changes no commit is needed, because the copy was read atomically.
-        if (outcome.changes.size === 0) return finish(ran, outcome.results)
-        const operations = keys.map((key) => commitOf(key, copy!.etags.get(key), outcome.changes))
-        const error = await this.#transact(bucket!, operations, lock.ending)
-        if (error instanceof SunwiseError) return failCommit(ran, error)
-        // The commit has released the lock.
-        lock.key = undefined
-        return finish(ran, outcome.results)
+        return await this.#commit(queue, group.slice(0, outcome.results.length), outcome, fixed, slot, copy!)
       }
     } finally {
-      // Release the slot lock. If this request is lost, the lock expires.
-      const check = (key: string): TransactOperation[] => [{ op: 'check', key: toBytes(key), options: {} }]
-      if (lock.key !== undefined) void this.#transact(bucket!, check(lock.key), lock.ending)
+      slot.unlock()
     }
   }
 
-  /** Reads the keys of a group, waits for a thread, and runs the jobs. `outcome` is as for `#compute`. */
+  /**
+   * Reads the keys of a group, and runs the jobs on a thread. The outcome is undefined if one of them
+   * has failed, and the others must run again.
+   */
   async #readAndCompute(
     group: readonly Waiting[],
-    bucket: ResolvedBucket | undefined,
-    read: (bytesMax?: number) => Promise<Copy>,
+    slot: SlotAccess,
+    keys: readonly string[],
     fixed: Fixed,
   ): Promise<{ readonly outcome: TaskResult | Missing | undefined; readonly copy: Copy | undefined }> {
     const { user } = group[0]!
     // Many groups may wait for a thread, and large copies for all of them would use too much
     // memory.
-    let copy = await read(waitingCopyBytesMax).catch((thrown) => {
-      if (thrown instanceof SunwiseError && thrown.code === 'RESPONSE_LIMIT') return undefined
-      throw thrown
-    })
-    const run = () =>
-      this.#threads.run(user, async () => {
-        if (copy === undefined && this.#stillWanted(group).length < group.length) return undefined
-        copy ??= await read()
-        return this.#compute(group, bucket, copy, fixed)
-      })
-    const outcome = await (copy === undefined ? this.#largeCopies.run(user, run) : run())
-    return { outcome, copy }
+    let copy = await slot.read(keys, waitingCopyBytesMax)
+    const prepare = (): ScriptTask | undefined => this.#taskOf(group, slot.bucket, copy!, fixed)
+    const readAndPrepare = async (): Promise<ScriptTask | undefined> => {
+      if (this.#stillWanted(group).length < group.length) return undefined
+      copy = await slot.read(keys)
+      return prepare()
+    }
+    const outcome = await (copy === undefined
+      ? this.#largeCopies.run(user, () => this.#batches.runAlone(user, readAndPrepare))
+      : this.#batches.run(user, prepare))
+    if (outcome instanceof SunwiseError) throw outcome
+    return { outcome: outcome && 'stopped' in outcome ? fail(group[outcome.stopped]!, tooLong) : outcome, copy }
+  }
+
+  /** Stores the changes of the jobs that `ran`, and ends these jobs. After a conflict, they stay in their queue. */
+  async #commit(
+    queue: Queue,
+    ran: readonly Waiting[],
+    { results, changes }: TaskResult,
+    fixed: Fixed,
+    slot: SlotAccess,
+    copy: Copy,
+  ): Promise<void> {
+    if (!this.#mayCommit(ran, fixed)) return
+    // Without changes no commit is needed, because the copy was read atomically.
+    const error = changes.size === 0 ? undefined : await slot.commit(copy, changes)
+    if (error === undefined) finish(ran, results)
+    else if (error.code === 'PRECONDITION_FAILED' && error.outcome === 'none') queue.isContended = true
+    else failGroup(ran, error)
   }
 
   /** Returns whether the results of the jobs that `ran` may be used. Fails the jobs that may no longer run. */
@@ -272,35 +266,13 @@ export class ScriptRunner {
     return !hasJumped
   }
 
-  async #read(
-    bucket: ResolvedBucket | undefined,
-    keys: readonly string[],
-    options: TransactRequestOptions,
-  ): Promise<Copy> {
-    const copy: Copy = { contents: new Map(keys.map((key) => [key, undefined])), etags: new Map() }
-    if (bucket === undefined) return copy
-    const gets = keys.map((key) => ({ op: 'get', key: toBytes(key) }) as const)
-    const response = await this.#transact(bucket, gets, options)
-    if (response instanceof SunwiseError) throw notWritten(response)
-    for (const [index, result] of response.results.entries()) {
-      if (result.op !== 'get' || result.response.values.length === 0) continue
-      const { value, contentType, expiresAtMs = 0 } = result.response.values[0]!
-      // The value may be a view of a larger pooled buffer. Copy it, or the whole buffer would be
-      // cloned to the script's thread.
-      copy.contents.set(keys[index]!, { value: new Uint8Array(value), contentType, expiresAtMs })
-      discardBuffer(value)
-      copy.etags.set(keys[index]!, result.response.etag!)
-    }
-    return copy
-  }
-
-  /** Runs the jobs on the copy. Returns undefined if one of them has failed, and the others must run again. */
-  async #compute(
+  /** Returns the task that runs the jobs on the copy, or undefined if one of them has failed. */
+  #taskOf(
     group: readonly Waiting[],
     bucket: ResolvedBucket | undefined,
     { contents, etags }: Copy,
     fixed: Fixed,
-  ): Promise<TaskResult | Missing | undefined> {
+  ): ScriptTask | undefined {
     const { authenticator, clock, limits } = this.#services
     const first = group[0]!
     if (this.#stillWanted(group).length < group.length) return undefined
@@ -318,21 +290,7 @@ export class ScriptRunner {
     // the version of the users, because a removed user's name may be given to another person.
     const owner = `${first.user} ${first.database} ${authenticator.version}`
     const jobs = group.map(({ job }) => job)
-    const task = { owner, jobs, contents, seed: fixed.seed, nowMs, valueBytesMax, ttlMs: bucket?.ttlMs }
-    const outcome = await this.#pool.run(task)
-    return 'stopped' in outcome ? fail(group[outcome.stopped]!, tooLong) : outcome
-  }
-
-  #transact(
-    bucket: ResolvedBucket,
-    operations: readonly TransactOperation[],
-    options: TransactRequestOptions,
-  ): Promise<TransactionResponse | SunwiseError> {
-    return new Promise((resolve) =>
-      this.#services.router.transact(bucket, operations, { ...options, isStoredForm: true }, (error, response) =>
-        resolve(error ?? response!),
-      ),
-    )
+    return { owner, jobs, contents, seed: fixed.seed, nowMs, valueBytesMax, ttlMs: bucket?.ttlMs }
   }
 }
 
@@ -355,7 +313,7 @@ function groupOf(queue: readonly Waiting[], otherKeys: readonly string[]): reado
     // Watched keys are checked against the copy, which does not show what earlier jobs of the group
     // write. So a job that watches keys must be the first of its group.
     const mayJoin = !runsAlone && !first!.runsAlone && watched.length === 0
-    if (count > 0 && (!mayJoin || keys.size > Limits.transactionOperationsMax || count === groupJobsMax)) break
+    if (count > 0 && (!mayJoin || keys.size > Limits.transactionOperationsMax || count === jobsMax)) break
     count++
   }
   return queue.slice(0, count)
@@ -402,26 +360,6 @@ function finish(group: readonly Waiting[], results: readonly ScriptJobResult[]):
     waiting.hasEnded = true
     waiting.resolve(results[index]!)
   }
-}
-
-/** Returns the operation that stores the change of a key, if any, on condition that the key is as it was read. */
-function commitOf(key: string, etag: ETag | undefined, changes: TaskResult['changes']): TransactOperation {
-  const condition: { ifMatch?: ETag[]; ifNoneMatch?: '*' } =
-    etag === undefined ? { ifNoneMatch: '*' } : { ifMatch: [etag] }
-  const content = changes.get(key)
-  if (content === undefined) return { op: changes.has(key) ? 'delete' : 'check', key: toBytes(key), options: condition }
-  const { value, contentType, expiresAtMs } = content
-  return {
-    op: 'put',
-    key: toBytes(key),
-    value,
-    options: { ...condition, ...expiryOptionsOf(expiresAtMs), contentType },
-  }
-}
-
-/** Handles a failed commit. After a conflict on an ETag, the jobs stay in their queue and run again. */
-function failCommit(group: readonly Waiting[], error: SunwiseError): void {
-  if (error.code !== 'PRECONDITION_FAILED' || error.outcome !== 'none') failGroup(group, error)
 }
 
 /**

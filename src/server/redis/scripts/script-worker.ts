@@ -8,6 +8,7 @@
 import { ByteWriter } from '../../../base/bytes.ts'
 import { SeededRandom } from '../../../base/seeded-random.ts'
 import { RedisLimits } from '../../../config.ts'
+import { textOf } from '../../../model/redis/binary-text.ts'
 import { dataCommands } from '../../../model/redis/data-commands.ts'
 import { Keyspace, replyTooLarge } from '../../../model/redis/keyspace.ts'
 import { isError, type Reply, type RespVersion, replyBytes, writeReply } from '../../../model/redis/reply.ts'
@@ -15,9 +16,10 @@ import { tooMuchWork } from '../../../model/redis/work.ts'
 import type { Content } from '../../../model/versions/mutation.ts'
 import { countDropped } from '../../../os/free-memory.ts'
 import { countCopied } from '../../../os/garbage.ts'
+import { BatchProgress, batchMsMax } from './batch-progress.ts'
 import { Engine } from './engine.ts'
 import { type JobOutput, MissingKeys, ScriptCommands } from './script-commands.ts'
-import type { Job, Missing, ScriptJobResult, TaskResult, WatchedTask } from './task.ts'
+import type { Batch, Job, JobReply, Missing, ScriptJobResult, ScriptTask, TaskResult } from './task.ts'
 
 /**
  * A task begins no further job after this time or this much output, because the slot of its keys
@@ -33,12 +35,25 @@ const engineBytesMax = 2 * 1024 * 1024
 
 /** The cached engines by owner, least recently used first. */
 const engines = new Map<string, Engine>()
+let latestOwner: string | undefined
 
 /** Returns 48 bits. With 32, two of 100,000 scripts would probably draw the same random numbers. */
 const seedFrom = (random: SeededRandom): number => random.below(2 ** 16) * 2 ** 32 + random.u32()
 
-export function runTask(task: WatchedTask): TaskResult | Missing {
-  const { owner, jobs, contents, valueBytesMax, ttlMs, running } = task
+/** Returns the outcomes of the first tasks, at least one. */
+export function runBatch({ tasks, progress: words }: Batch): (TaskResult | Missing)[] {
+  const progress = new BatchProgress(words)
+  const outcomes: (TaskResult | Missing)[] = []
+  const untilMs = performance.now() + batchMsMax
+  for (const [index, task] of tasks.entries()) {
+    if (index > 0 && (performance.now() > untilMs || !progress.beginTask(index))) break
+    outcomes.push(runTask(task, index, progress))
+  }
+  return outcomes
+}
+
+function runTask(task: ScriptTask, index: number, progress: BatchProgress): TaskResult | Missing {
+  const { owner, jobs, contents, valueBytesMax, ttlMs } = task
   const nowMs = Math.floor(task.nowMs)
   for (const content of contents.values()) countCopied(content?.value.length ?? 0)
   const changes = new Map<string, Content | undefined>()
@@ -51,10 +66,10 @@ export function runTask(task: WatchedTask): TaskResult | Missing {
     const engine = engines.get(owner) ?? new Engine()
     const keyspace = new Keyspace({ nowMs, valueBytesMax, ttlMs, seed: seedFrom(random), contentOf })
     // Tells the pool which job is running, so that it can stop one that takes too long.
-    Atomics.store(running, 0, results.length + 1)
+    progress.beginJob(index, results.length)
     // As in Redis, each job sees a later microsecond than the one before it.
     const result = runJob(job, engine, keyspace, contents, Math.floor(task.nowMs * 1000) + results.length)
-    Atomics.store(running, 0, 0)
+    progress.endJob()
     keepIfSmall(owner, engine)
     // Only the first job can ask for missing keys. A later job runs again in the next task.
     if (result instanceof MissingKeys) return results.length > 0 ? { results, changes } : { missing: result.keys }
@@ -72,6 +87,8 @@ export function runTask(task: WatchedTask): TaskResult | Missing {
  * never shrinks, so only dropping the engine frees it.
  */
 function keepIfSmall(owner: string, engine: Engine): void {
+  if (owner === latestOwner && engines.has(owner) && engine.heapBytes <= engineBytesMax) return
+  latestOwner = owner
   engines.delete(owner)
   if (engine.heapBytes <= engineBytesMax) engines.set(owner, engine)
   else countDropped(engine.heapBytes)
@@ -82,14 +99,14 @@ function runJob(
   { version, calls }: Job,
   engine: Engine,
   keyspace: Keyspace,
-  copy: WatchedTask['contents'],
+  copy: ScriptTask['contents'],
   nowUs: number,
 ): ScriptJobResult | MissingKeys {
   const output: JobOutput = { messages: [], refused: undefined }
-  const replies: Reply[] = []
+  const replies: JobReply[] = []
   let bytes = 0
   for (const call of calls) {
-    let reply: Reply
+    let reply: JobReply
     if (bytes > RedisLimits.replyBytesMax) reply = replyTooLarge
     else if ('script' in call) {
       const commands = new ScriptCommands(keyspace, copy, call, output, nowUs)
@@ -110,13 +127,9 @@ function runJob(
   return { replies, messages: output.messages, refused: output.refused }
 }
 
-/**
- * Encodes a reply for the serving thread. A reply may have views of large buffers, which would
- * otherwise be copied whole.
- */
-function encoded(reply: Reply, version: RespVersion): Reply {
+function encoded(reply: Reply, version: RespVersion): JobReply {
   if (isError(reply)) return reply
   const writer = new ByteWriter()
   writeReply(writer, reply, version)
-  return { type: 'encoded', bytes: writer.written.slice() }
+  return textOf(writer.written)
 }

@@ -3,7 +3,7 @@
  * data, so that they can be cloned between threads.
  */
 import type { Args } from '../../../model/redis/command.ts'
-import type { Refusal, Reply, RespVersion } from '../../../model/redis/reply.ts'
+import type { ErrorReply, Refusal, RespVersion } from '../../../model/redis/reply.ts'
 import type { Content } from '../../../model/versions/mutation.ts'
 import type { Script } from './script.ts'
 
@@ -50,16 +50,15 @@ export type ScriptTask = {
   readonly ttlMs?: number | undefined
 }
 
-/**
- * A task whose time the pool monitors, which is unrelated to WATCH. `running[0]` is in shared
- * memory, and is the index of the running job plus 1, or else 0. The pool reads it to stop a job
- * that runs too long.
- */
-export type WatchedTask = ScriptTask & { readonly running: Int32Array }
+/** Tasks that one thread runs one after another. `progress` is the memory of a `BatchProgress`. */
+export type Batch = { readonly tasks: readonly ScriptTask[]; readonly progress: Int32Array }
+
+/** An error, or any other reply as binary text in RESP. Text is cheaper to clone than bytes. */
+export type JobReply = string | ErrorReply
 
 export type ScriptJobResult = {
   /** One reply for each call, or the error message of a job that was stopped. */
-  readonly replies: readonly Reply[] | string
+  readonly replies: readonly JobReply[] | string
   /** The PUBLISH commands to run after the commit. */
   readonly messages: readonly Args[]
   /** The commands of its scripts that were refused for a reason, even if a script has ignored the error. */

@@ -4,7 +4,8 @@
  * tables.
  *
  * The wrapper is compiled once, and is part of the state from which each run starts. Its function
- * `run` takes its input from the end of ARGV. It returns the reply in RESP, or `!LINE MESSAGE` after
+ * `run` takes its input from the end of ARGV: the script's body, its SHA-1 and the mode. The mode
+ * `keep` only compiles the script, so that later runs can leave out its body. `run` returns the reply in RESP, or `!LINE MESSAGE` after
  * an error. The line is 0 if a tail call has hidden it, and -1 if the script does not compile.
  */
 
@@ -99,22 +100,26 @@ rawset(_G, 'server', api)
 local out, isResp3 = {}
 local function line(mark, text) out[#out + 1] = mark .. text:gsub('[\r\n]', ' ') .. '\r\n' end
 local function bulk(mark, text) out[#out + 1] = mark .. #text .. '\r\n' .. text .. '\r\n' end
+local function integer(number) out[#out + 1] = format(':%d\r\n', number) end
+local function field(table, name, wanted)
+  local value = rawget(table, name)
+  return type(value) == wanted and value
+end
 local function scalar(mark, text) if isResp3 then line(mark, text) else bulk('$', text) end end
 local function write(value, depth)
   local kind = type(value)
   if kind == 'string' then return bulk('$', value) end
-  if kind == 'number' then return line(':', format('%d', value)) end
+  if kind == 'number' then return integer(value) end
   if kind == 'boolean' and resp == 3 and isResp3 then return line('#', value and 't' or 'f') end
   if value == true or value == false and resp == 3 then return line(':', value and '1' or '0') end
   if kind ~= 'table' then return line(isResp3 and '_' or '$-1', '') end
   if depth > 2000 then return line('-', 'ERR reached lua stack limit') end
-  local function field(name, wanted) return type(rawget(value, name)) == wanted and value[name] end
-  if field('err', 'string') then return line('-', (value.err:match('^%Z*'):gsub('[\r\n]+$', ''))) end
-  if field('ok', 'string') then return line('+', value.ok:match('^%Z*')) end
-  local double = field('double', 'number')
+  if field(value, 'err', 'string') then return line('-', (value.err:match('^%Z*'):gsub('[\r\n]+$', ''))) end
+  if field(value, 'ok', 'string') then return line('+', value.ok:match('^%Z*')) end
+  local double = field(value, 'double', 'number')
   if double then return scalar(',', double ~= double and 'nan' or double == 0 and tostring(double) or textOf(double)) end
-  if field('big_number', 'string') then return scalar('(', (value.big_number:gsub('[\r\n]', ' '))) end
-  local verbatim, map, set = field('verbatim_string', 'table'), field('map', 'table'), field('set', 'table')
+  if field(value, 'big_number', 'string') then return scalar('(', (value.big_number:gsub('[\r\n]', ' '))) end
+  local verbatim, map, set = field(value, 'verbatim_string', 'table'), field(value, 'map', 'table'), field(value, 'set', 'table')
   if verbatim and type(verbatim.format) == 'string' and type(verbatim.string) == 'string' then
     if not isResp3 then return bulk('$', verbatim.string) end
     return bulk('=', format('%-3.3s:', verbatim.format) .. verbatim.string)
@@ -145,11 +150,18 @@ local function findLine(thrown)
   return thrown
 end
 
+local compiled = {}
 function hidden.run()
-  hidden.run = nil
-  local mode = take(ARGV)
-  local script, problem = loadstring(take(ARGV), '@user_script')
+  local mode, sha, body = take(ARGV), take(ARGV), take(ARGV)
+  local script, problem = compiled[sha]
+  if not script then script, problem = loadstring(body, '@user_script') end
   if not script then return '!-1 ' .. problem end
+  if mode == 'keep' then
+    compiled[sha] = script
+    collectgarbage()
+    return 'kept'
+  end
+  hidden.run = nil
   if mode == 'compile' then return '+OK\r\n' end
   isResp3 = mode == '3'
   local succeeded, result = xpcall(script, findLine)

@@ -1,7 +1,5 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { textOf } from '../../../../src/model/redis/binary-text.ts'
-import { isError } from '../../../../src/model/redis/reply.ts'
 import { Engine } from '../../../../src/server/redis/scripts/engine.ts'
 import { Sandbox } from '../../../../src/server/redis/scripts/sandbox.ts'
 import { scriptOf } from '../../../../src/server/redis/scripts/script.ts'
@@ -20,7 +18,7 @@ function run(source: string, seed = ++runs): Resp {
     seed,
     call: (args) => args,
   })
-  return isError(reply) ? reply.text : parseReply(textOf((reply as { bytes: Uint8Array }).bytes))!.reply
+  return typeof reply === 'string' ? parseReply(reply)!.reply : reply.text
 }
 
 test('Engine: a script has no way to the host', () => {
@@ -100,6 +98,21 @@ test('Engine: a script leaves nothing for the next', () => {
     assert.deepEqual(run(observe), before, source)
   }
   assert.notEqual(run('return math.random(2^30)'), run('return math.random(2^30)'))
+})
+
+test('Engine: a script that is kept compiled starts from a clean state, however many there are', () => {
+  const counting = (name: number, padding = 0): string =>
+    `local padding = '${'x'.repeat(padding)}' KEYS[#KEYS + 1] = 1 return {${name}, #KEYS, #ARGV, #padding}`
+  // The snapshot fills up in each round, and is reset several times.
+  for (let name = 0; name < 1500; name++) {
+    const padding = [0, 5000, 200_000][name % 50] ?? 0
+    for (let runs = 0; runs < 3; runs++) assert.deepEqual(run(counting(name, padding)), [name, 1, 0, padding])
+    assert.deepEqual(run(counting(0)), [0, 1, 0, 0])
+  }
+  for (let runs = 0; runs < 3; runs++) {
+    assert.match(String(run('return (')), /^ERR Error compiling script/)
+    assert.match(String(run("local a\nerror('kept')")), /^ERR user_script:2: kept/)
+  }
 })
 
 test('Engine: a reply that contains itself ends with an error', () => {

@@ -1,6 +1,7 @@
 /** The runner on a simulated shard, with a real pool. A test can step in before each commit. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { setImmediate } from 'node:timers/promises'
 import { SunwiseError } from '../../../../src/base/errors.ts'
 import { BucketLimits, Limits } from '../../../../src/config.ts'
 import type { DataRequests } from '../../../../src/model/requests.ts'
@@ -35,8 +36,21 @@ const transact: DataRequests['transact'] = (bucket, operations, options, done) =
   )
   fixture.settle()
 }
+const get: DataRequests['get'] = (...request) => {
+  reads++
+  fixture.router.get(...request)
+  fixture.settle()
+}
+const mutate: DataRequests['mutate'] = (bucket, operation, done) => {
+  const failure = beforeCommits.shift()?.()
+  commits++
+  fixture.router.mutate(bucket, operation, (error, response) =>
+    failure === undefined ? done(error, response) : done(failure, undefined),
+  )
+  fixture.settle()
+}
 const runner = new ScriptRunner({
-  router: { transact },
+  router: { get, mutate, transact },
   clock,
   limits: Limits,
   authenticator: { version: 0 },
@@ -73,6 +87,21 @@ test('ScriptRunner: a script runs again if a key has changed since it was read (
   assert.equal(read('{c}sum'), '15')
 })
 
+test('ScriptRunner: a script locks its slot only after a conflict, also on a single key', async () => {
+  slotLocksMost = 0
+  await run("redis.call('incr', KEYS[1])", ['single'])
+  assert.equal(slotLocksMost, 0)
+  beforeCommits = [() => write('single', '10')]
+  await run("redis.call('incr', KEYS[1])", ['single'])
+  assert.deepEqual([read('single'), slotLocksMost, slotLocks.size], ['11', 1, 0])
+})
+
+test('ScriptRunner: a script that sets and deletes a missing key does not delete a concurrent write', async () => {
+  beforeCommits = [() => write('passing', 'kept')]
+  await run("if redis.call('set', KEYS[1], 1, 'nx') then redis.call('del', KEYS[1]) end", ['passing'])
+  assert.equal(read('passing'), 'kept')
+})
+
 test('ScriptRunner: a script whose keys keep changing fails at its deadline, without effect (slow)', async () => {
   beforeCommits = Array.from(
     { length: (2 * Limits.timeoutMsDefault) / BucketLimits.slotLockMs },
@@ -105,7 +134,10 @@ test('ScriptRunner: waiting scripts share a commit, except those whose clients h
 })
 
 test('ScriptRunner: a script that writes nothing ends its slot lock', async () => {
-  await run('return 1', ['idle'])
+  slotLocksMost = 0
+  await run("return redis.call('get', '{idle}undeclared')", ['idle'])
+  assert.equal(slotLocksMost, 1)
+  await setImmediate()
   const beganMs = clock.monotonicMs()
   write('idle', 'x')
   assert.equal(clock.monotonicMs(), beganMs)
@@ -135,7 +167,7 @@ test('ScriptRunner: a script that only reads sees its undeclared keys as of one 
     if (reads === 1) for (const key of keys) write(key, 'new')
   }
   const { replies } = await run("return {redis.call('get', '{s}a'), redis.call('get', '{s}b')}", [], check)
-  assert.deepEqual(replies, [{ type: 'encoded', bytes: toBytes('*2\r\n$3\r\nnew\r\n$3\r\nnew\r\n') }])
+  assert.deepEqual(replies, ['*2\r\n$3\r\nnew\r\n$3\r\nnew\r\n'])
 })
 
 test('ScriptRunner: a script whose time runs out on undeclared keys says so, without effect', async () => {

@@ -2,10 +2,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { encodeArgs } from 'lua-redis-wasm'
-import { textOf } from '../../../../src/model/redis/binary-text.ts'
-import { isError } from '../../../../src/model/redis/reply.ts'
+import { BatchProgress } from '../../../../src/server/redis/scripts/batch-progress.ts'
 import { scriptOf } from '../../../../src/server/redis/scripts/script.ts'
-import { runTask } from '../../../../src/server/redis/scripts/script-worker.ts'
+import { runBatch } from '../../../../src/server/redis/scripts/script-worker.ts'
 import type { ScriptCall, TaskResult } from '../../../../src/server/redis/scripts/task.ts'
 
 type Imports = Record<string, (...args: number[]) => unknown>
@@ -42,14 +41,14 @@ wasm.Instance = new Proxy(Instance, {
 function run(owner: string, source: string, value = '', access: ScriptCall['access'] = 'write') {
   const content = { value: Buffer.from(value), contentType: 'text/plain', expiresAtMs: 0 }
   const jobs = [{ version: 2, calls: [{ script: scriptOf(source), keys: ['key'], args: [], access }] }] as const
-  const running = new Int32Array(1)
-  return runTask({ owner, jobs, contents: new Map([['key', content]]), seed: 1, nowMs: 0, valueBytesMax: 99, running })
+  const task = { owner, jobs, contents: new Map([['key', content]]), seed: 1, nowMs: 0, valueBytesMax: 99 }
+  return runBatch({ tasks: [task], progress: new BatchProgress().words })[0]!
 }
 
 const scratch = 32 * 1024 * 1024
 
 /** Lets the engine do something instead of its script, and then return `reply`. */
-function runHijacked(reply: string, act: (engine: Engine) => unknown = () => {}): ReturnType<typeof runTask> {
+function runHijacked(reply: string, act: (engine: Engine) => unknown = () => {}): ReturnType<typeof run> {
   hijack = (engine, result) => {
     act(engine)
     engine.memory.write(`\x02size${reply}`, scratch, 'latin1')
@@ -63,10 +62,10 @@ function runHijacked(reply: string, act: (engine: Engine) => unknown = () => {})
   }
 }
 
-function replyOf(result: ReturnType<typeof runTask>): string {
+function replyOf(result: ReturnType<typeof run>): string {
   const { replies } = (result as TaskResult).results[0]!
   if (typeof replies === 'string') return replies
-  return isError(replies[0]!) ? replies[0].text : textOf((replies[0] as { bytes: Uint8Array }).bytes)
+  return typeof replies[0] === 'string' ? replies[0] : replies[0]!.text
 }
 
 test('The engine of one owner has nothing of another, whatever that one has written (slow)', () => {
