@@ -6,6 +6,7 @@ import { before, describe, test } from 'node:test'
 import { pathToFileURL } from 'node:url'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { connect } from '../../../src/client/connect.ts'
+import { supportedVersions, versionsText } from '../../../src/cluster/cluster-version.ts'
 import { buildOf } from '../../../src/cluster/status.ts'
 import { recordHeaderBytes } from '../../../src/engine/storage/record.ts'
 import { DefaultType } from '../../../src/model/versions/content-types.ts'
@@ -77,10 +78,15 @@ describe('An upgrade to a release with other formats (slow)', () => {
     for (const node of nodes.slice(0, -1)) await restart(node, 'next')
     await until('the status shows the build of each node', async () => {
       const { clusterVersion, nodes: shown } = await statusAt(first.server!)
-      const others = shown.filter((node) => buildOf(node) !== `${nextReleaseName} (v${oldVersion}-v${nextVersion})`)
+      const others = shown.filter(
+        (node) => buildOf(node) !== `${nextReleaseName} (v${supportedVersions.oldest}-v${nextVersion})`,
+      )
       return clusterVersion === oldVersion && others.map(({ nodeId }) => nodeId).join() === last.nodeId
     })
-    assert.match((await upgrade()).stderr, new RegExp(`the build of .* supports only cluster version ${oldVersion}`))
+    assert.match(
+      (await upgrade()).stderr,
+      new RegExp(`the build of .* supports only ${versionsText(supportedVersions)}`),
+    )
 
     await writeEverywhere('mixed')
     await restart(first, 'old', async () =>
@@ -119,7 +125,7 @@ describe('An upgrade to a release with other formats (slow)', () => {
     await old.isReady()
     await using joiner = start('next', joining(old))
     await until('the new node waits to be added', () => joiner.stderr.includes('waiting for approval'))
-    assert.equal(joiner.stderr.includes('node.upgraded'), false)
+    assert.equal(joiner.stderr.includes(`uses cluster version ${nextVersion}`), false)
 
     await using next = start('next', [])
     await next.isReady()
