@@ -17,6 +17,7 @@ import { tmpdir } from 'node:os'
 import { delimiter, dirname, join } from 'node:path'
 import { PassThrough } from 'node:stream'
 import { type LimitName, limitGroups } from '../../deploy/limit-groups.ts'
+import { callCostTable } from '../../native-free-bench/report/call-costs.ts'
 import { charts, drawChart } from '../../native-free-bench/report/charts.ts'
 import { movingDataTables, stageTable, terabyteTable } from '../../native-free-bench/report/moving-data.ts'
 import { microTable, questionSections, readmeSummary, setupTable } from '../../native-free-bench/report/pages.ts'
@@ -796,6 +797,7 @@ export async function generatedSections(): Promise<Readonly<Record<string, strin
   return {
     'bench-summary': readmeSummary(benchmarks),
     'bench-results': questionSections(benchmarks),
+    'bench-calls': callCostTable(benchmarks),
     'bench-micro': microTable(benchmarks),
     'bench-setups': setupTable(benchmarks),
     deployments: ifRatesMeasured(benchmarks, () => deploymentTable(benchmarks, readLarge(root))),

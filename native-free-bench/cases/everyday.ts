@@ -57,6 +57,26 @@ const everydayRedis = redisCase({
   tuning: noTuning,
 })
 
+const everydayRedisSet = redisCase({
+  name: 'everyday-redis-set',
+  title: 'Default settings, Redis protocol: synced SET',
+  setup: 'As `everyday-redis`. Both servers sync every write.',
+  command: 'set',
+  depth: 1,
+  target: 0.7,
+  tuning: noTuning,
+})
+
+const everydayRedisScript = redisCase({
+  name: 'everyday-redis-script',
+  title: 'Default settings, Redis protocol: rate limit in Lua',
+  setup: 'As `everyday-redis-set`, with an `EVAL` of `INCR` and `EXPIRE`.',
+  command: 'script',
+  depth: 1,
+  target: 1 / 3,
+  tuning: noTuning,
+})
+
 function atThePeak(start: StartMix): Start {
   return async (settings) => {
     const { servers, load } = await start(settings)
@@ -76,4 +96,12 @@ export const everydayMix: Case = {
   baselines: [{ name: 'etcd', usage: 'gRPC, linearizable', program: 'etcd', target: 1, start: atThePeak(etcdMix) }],
 }
 
-export const everydayCases: readonly Case[] = [everydayGet, everydayPut, everydayHttp, everydayRedis, everydayMix]
+export const everydayCases: readonly Case[] = [
+  everydayGet,
+  everydayPut,
+  everydayHttp,
+  everydayRedis,
+  everydayRedisSet,
+  everydayRedisScript,
+  everydayMix,
+]

@@ -20,7 +20,7 @@ function baselineOf(redisVersionMin: string): { readonly name: string; readonly 
   return usesRedis ? { name: 'Redis', program: 'redis-server' } : { name: 'Valkey', program: 'valkey-server' }
 }
 
-const baseline = baselineOf('6.2')
+export const redisBaseline = baselineOf('6.2')
 const titles = { get: 'GET', set: 'synced SET' }
 
 type Work = Pick<Case, 'name' | 'title' | 'setup'> &
@@ -43,16 +43,16 @@ export function redisCase({ command, depth, target, tuning, ...description }: Wo
     sunwise: measure((directory, data) => startRedisServer(directory, data, { tuning })),
     baselines: [
       {
-        ...baseline,
+        ...redisBaseline,
         usage: command === 'get' ? 'redis-benchmark' : 'appendfsync always',
         target,
-        start: measure((directory, data) => startRedis(baseline.program, directory, data)),
+        start: measure((directory, data) => startRedis(redisBaseline.program, directory, data)),
       },
     ],
   }
 }
 
-function pipelinedCase(command: Work['command'], target: number): Case {
+function pipelinedCase(command: keyof typeof titles, target: number): Case {
   const depth = 16
   return redisCase({
     name: `redis-${command}-${depth}`,

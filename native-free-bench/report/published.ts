@@ -19,6 +19,7 @@ export type PublishedResult = CaseResult & {
 const shown = [
   ...questions.flatMap(({ rows }) => rows),
   ...readmeRows,
+  { caseName: 'every-call', against: /lmdb/ },
   ...sizingInputs,
   ...microCases.map(({ name }) => ({ caseName: name, against: undefined })),
 ]

@@ -59,6 +59,8 @@ export const questions: readonly Question[] = [
       { caseName: 'everyday-put', work: 'synced write in the process, 64 writers', against: /lmdb|RocksDB/ },
       { caseName: 'everyday-http', work: 'read over HTTP', against: /fastify/ },
       { caseName: 'everyday-redis', work: '`GET` over the Redis protocol', against: /Valkey|Redis/ },
+      { caseName: 'everyday-redis-set', work: 'synced `SET` over the Redis protocol', against: /Valkey|Redis/ },
+      { caseName: 'everyday-redis-script', work: 'rate limit in Lua', against: /Valkey|Redis/ },
       {
         caseName: 'everyday-mix',
         work: 'ten reads to one write of 1 KB, three nodes',

@@ -11,5 +11,7 @@ export const readmeRows: readonly Row[] = [
   { caseName: 'everyday-http', work: 'HTTP reads', against: /fastify/ },
   { caseName: 'client-get', work: 'Node client reads, one shard', against: /Redis/ },
   { caseName: 'everyday-redis', work: 'Redis `GET`', against: /Valkey|Redis/ },
+  { caseName: 'everyday-redis-set', work: 'Synced Redis `SET`', against: /Valkey|Redis/ },
+  { caseName: 'everyday-redis-script', work: 'Rate limit in Lua', against: /Valkey|Redis/ },
   { caseName: 'everyday-mix', work: 'Three nodes, ten reads per write, 1 KB, strongly consistent', against: /etcd/ },
 ]

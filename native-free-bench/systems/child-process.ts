@@ -10,6 +10,7 @@ import { profilerFlags } from './processes.ts'
 /** The files of systems/ whose exported functions start a system. */
 type Modules = {
   disk: typeof import('./disk.ts')
+  'every-call': typeof import('./every-call.ts')
   lmdb: typeof import('./lmdb.ts')
   micro: typeof import('./micro.ts')
   'mix-generator': typeof import('./mix-generator.ts')

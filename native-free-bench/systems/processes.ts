@@ -51,9 +51,13 @@ export class Processes {
     return this.spawn(process.execPath, [...profilerFlags, script, ...args], env)
   }
 
+  get pids(): number[] {
+    return [...this.#running].map(({ pid }) => pid!)
+  }
+
   /** Returns the CPU time that the running processes have used. */
   cpuMicros(): number {
-    return [...this.#running].reduce((sum, { pid }) => sum + cpuMicrosOf(pid!), 0)
+    return this.pids.reduce((sum, pid) => sum + cpuMicrosOf(pid), 0)
   }
 
   async close(): Promise<void> {

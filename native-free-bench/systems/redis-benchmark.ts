@@ -5,11 +5,13 @@ import { promisify } from 'node:util'
 import type { Measurement, System } from '../harness/case.ts'
 import { warmUpUntilLevel } from '../harness/warm-up.ts'
 import type { Dataset } from '../load/dataset.ts'
+import { fixedWindow } from '../load/redis-calls.ts'
 import { checkNoMisses } from './redis.ts'
 import { type ServerLoad, type Servers, serverCpu } from './server-under-load.ts'
 
 export type BenchmarkLoad = Pick<ServerLoad, 'roundMs' | 'warmUp'> & {
-  readonly command: 'get' | 'set'
+  /** `script` is a rate limit in Lua. */
+  readonly command: 'get' | 'set' | 'script'
   readonly connections: number
   /** Commands in a pipeline. */
   readonly depth: number
@@ -27,12 +29,13 @@ export function underRedisBenchmark({ ports, processes }: Servers, load: Benchma
   const send = async (durationMs: number): Promise<Measurement & { requests: number }> => {
     const pipelines = Math.ceil(Math.max(requestsMin, (perSecond * durationMs) / 1000) / depth)
     const requests = depth * Math.max(connections, pipelines)
-    const flags = { t: command, p: ports[0], c: connections, P: depth, n: requests, r: data.count, d: data.valueBytes }
+    const flags = { p: ports[0], c: connections, P: depth, n: requests, r: data.count, d: data.valueBytes }
     const args = ['--csv', ...Object.entries(flags).flatMap(([name, value]) => [`-${name}`, String(value)])]
+    args.push(...(command === 'script' ? ['EVAL', fixedWindow, '1', 'limit:__rand_int__'] : ['-t', command]))
     const before = processes.cpuMicros()
     const { stdout } = await promisify(execFile)('redis-benchmark', args, { timeout: timeoutMs })
     const serverMicros = processes.cpuMicros() - before
-    const [names, row] = stdout.split('\n').map((line) => line.replaceAll('"', '').split(','))
+    const [names, row] = stdout.split('\n').map((line) => line.slice(1, -1).split('","'))
     const column = (name: string): number => Number(row![names!.indexOf(name)])
     perSecond = column('rps')
     const latency = { 'p50 ms at full load': column('p50_latency_ms'), 'p99 ms at full load': column('p99_latency_ms') }

@@ -26,7 +26,7 @@ async function withClient<Result>(port: number, use: (redis: Redis) => Promise<R
 }
 
 /** Starts a server, and returns its port when it responds. */
-async function startOne(processes: Processes, program: RedisProgram, directory: string): Promise<number> {
+export async function startOne(processes: Processes, program: RedisProgram, directory: string): Promise<number> {
   const port = await unusedPort()
   processes.spawn(program, [
     ...['--bind', host, '--port', String(port), '--dir', mkdtempSync(join(directory, 'redis-'))],

@@ -22,7 +22,7 @@ test('The everyday servers get only their directory and addresses, and the other
     await assert.rejects(withBuild(directory, start), /Not started/)
     return tuning
   }
-  for (const name of ['everyday-http', 'everyday-redis', 'everyday-mix'])
+  for (const name of ['everyday-http', 'everyday-redis', 'everyday-redis-set', 'everyday-redis-script', 'everyday-mix'])
     assert.deepEqual(await tuningOf(name), [], name)
   for (const name of ['http-get', 'redis-get-16', 'strong-put'])
     assert.equal((await tuningOf(name))[0], '--shards=1', name)
