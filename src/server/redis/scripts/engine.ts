@@ -1,7 +1,6 @@
 /**
  * Runs one script after another in a sandbox (sandbox.ts), and converts between Lua's values and
- * replies. Nothing that comes from the sandbox is trusted: a reply is checked before a client gets
- * it.
+ * replies. Nothing that comes from the sandbox is trusted.
  */
 import type { ReplyValue } from 'lua-redis-wasm'
 import { RedisLimits } from '../../../config.ts'
@@ -10,6 +9,7 @@ import { replyTooLarge } from '../../../model/redis/keyspace.ts'
 import { isError, Refusal, type Reply, type RespVersion, type TypedReply } from '../../../model/redis/reply.ts'
 import { Sandbox } from './sandbox.ts'
 import { compileError, quoted, type Script } from './script.ts'
+import { scriptReplyOf } from './script-reply.ts'
 import type { JobReply } from './task.ts'
 import { bootstrap, wrapper } from './wrapper.ts'
 
@@ -28,7 +28,6 @@ export type Evaluation = {
 const bufferOf = (text: string): Buffer => Buffer.from(text, 'latin1')
 /** After this many runs of scripts that it had to compile, an engine forgets the compiled ones. */
 const missesMax = 1024
-const malformed = new Refusal('ERR The script has run, but its reply is malformed')
 
 /** An engine must serve only one user in one bucket, because its memory may keep data of earlier scripts. */
 export class Engine {
@@ -48,23 +47,26 @@ export class Engine {
     let failed: { readonly args: Args; readonly text: string } | undefined
     // wrapper.ts takes the last three arguments off again, before the script sees ARGV.
     const argv = [...args, this.#isCompiled(script) ? '' : script.body, script.sha, String(mode)]
-    const text = this.#sandbox.run(bootstrap, keys, argv, seed, {
-      call(args) {
+    const host = {
+      call(args: Args): ReplyValue {
         const reply = call(args)
         if (isError(reply)) failed = { args, text: reply.text }
         return luaValueOf(reply, version)
       },
-      onSetResp(wanted) {
+      onSetResp(wanted: number): void {
         version = wanted === 3 ? 3 : 2
       },
+    }
+    return this.#sandbox.run(bootstrap, keys, argv, seed, host, (returned, result, heap) => {
+      if (returned.length > RedisLimits.replyBytesMax) return replyTooLarge
+      // The wrapper reports an error as `!LINE MESSAGE`. If the message is that of the latest failed
+      // command, that command has ended the script, and the reply names it.
+      const [, line, message = ''] = /^!(-?\d+) (.*)$/s.exec(returned) ?? []
+      if (line !== undefined) return errorOf(script, Number(line), message, message === failed?.text ? failed.args : [])
+      const text = scriptReplyOf(heap, result, { client: mode === 3 ? 3 : 2, script: version })
+      if (text === undefined) return replyTooLarge
+      return text[0] === '-' ? new Refusal(text.slice(1, -2)) : text
     })
-    if (text.length > RedisLimits.replyBytesMax) return replyTooLarge
-    // The wrapper reports an error as `!LINE MESSAGE`. If the message is that of the latest failed
-    // command, that command has ended the script, and the reply names it.
-    const [, line, message = ''] = /^!(-?\d+) (.*)$/s.exec(text) ?? []
-    if (line !== undefined) return errorOf(script, Number(line), message, message === failed?.text ? failed.args : [])
-    if (!isOneReply(text, mode)) return malformed
-    return text[0] === '-' ? new Refusal(text.slice(1, -2)) : text
   }
 
   /** Compiles a script into the sandbox's snapshot at its second run. Returns whether it is there. */
@@ -82,32 +84,6 @@ export class Engine {
     scripts.set(sha, 'compiled')
     return true
   }
-}
-
-/** The first line of a value in RESP, or of a list of values. */
-const lineIn = {
-  2: /(?:[-+][^\r\n]*|:-?\d+|\$-1|([$*])(\d+))\r\n/y,
-  3: /(?:[-+,(][^\r\n]*|:-?\d+|_|#[tf]|([$=*%~])(\d+))\r\n/y,
-}
-
-/**
- * Returns whether the text is exactly one reply. Otherwise a script could forge the replies to
- * later commands, which a proxy may pass to other clients.
- */
-function isOneReply(text: string, mode: Evaluation['mode']): boolean {
-  const line = lineIn[mode === 3 ? 3 : 2]
-  let at = 0
-  for (let left = 1; left > 0; left--) {
-    line.lastIndex = at
-    const [whole, mark, count] = line.exec(text) ?? []
-    if (whole === undefined) return false
-    at += whole.length
-    if (mark === '$' || mark === '=') {
-      at += Number(count) + 2
-      if (at > text.length || !text.endsWith('\r\n', at)) return false
-    } else if (mark !== undefined) left += Number(count) * (mark === '%' ? 2 : 1)
-  }
-  return at === text.length
 }
 
 /**

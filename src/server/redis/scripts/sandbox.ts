@@ -82,7 +82,9 @@ const exporter = new WebAssembly.Module(
 type Snapshot = readonly [Uint8Array, Uint8Array]
 
 /** What a run can call. */
-export type Host = { call(args: Args): ReplyValue; onSetResp(version: number): void }
+type Host = { call(args: Args): ReplyValue; onSetResp(version: number): void }
+/** Gets the string that the code has returned, and the field `result` of the metatable of `redis`. */
+type ReadResult<Result> = (returned: string, result: LuaValue, heap: Heap) => Result
 
 export class Sandbox {
   /**
@@ -92,6 +94,8 @@ export class Sandbox {
   heapBytes = 0
   readonly #lua: Exports
   readonly #memory: Buffer
+  readonly #heap: Heap
+  readonly #metatable: LuaValue
   readonly #stackTop: number
   /** Address of the variable in which the allocator keeps the end of the heap. */
   readonly #heapEndAt: number
@@ -121,13 +125,15 @@ export class Sandbox {
     lua.set_compat(0)
     if (lua.init() !== 0) fail('could not start')
     const heap = new Heap(lua.memory.buffer)
-    const globals = { type: LuaType.table, address: Number(this.#evaluate('return tostring(_G):sub(8)')) }
+    this.#heap = heap
+    const globals = this.#tableOf('_G')
     this.#replaceFunctions(heap, globals)
     heap.setReadOnly(globals, false)
     this.#evaluate(`assert(loadstring([==[${setup}]==], '=wrapper'))() collectgarbage() return ''`)
     for (const table of [globals, heap.find(globals, 'redis')]) heap.setReadOnly(table, true)
     const probe = "return ('%x'):format(2^40) .. tostring(pcall(rawset, _G, 1, 1) or pcall(rawset, redis, 1, 1))"
     if (this.#evaluate(probe) !== '10000000000false') unexpectedLayout()
+    this.#metatable = this.#tableOf('getmetatable(redis)')
     // The package does not export the allocator's variable for the end of the heap. To find it,
     // allocate the stack, and see which word of the static data has changed to the highest
     // plausible address.
@@ -148,11 +154,11 @@ export class Sandbox {
    *
    * @throws what `call` throws, or an error if Lua has run out of memory or has misbehaved
    */
-  run(code: string, keys: Args, args: Args, seed: number, host: Host): string {
+  run<Result>(code: string, keys: Args, args: Args, seed: number, host: Host, read: ReadResult<Result>): Result {
     this.#host = host
     this.#random.reset(seed)
     try {
-      return this.#runWith(code, keys, args)
+      return read(this.#runWith(code, keys, args), this.#heap.find(this.#metatable, 'result'), this.#heap)
     } finally {
       this.#host = this.#newText = undefined
       this.heapBytes = Math.max(this.heapBytes, this.#usedHeapBytes)
@@ -215,6 +221,10 @@ export class Sandbox {
     const result = this.#putText(noResult)
     this.#lua.eval(result, this.#putText(code), code.length)
     return this.#stringIn(result)
+  }
+
+  #tableOf(expression: string): LuaValue {
+    return { type: LuaType.table, address: Number(this.#evaluate(`return tostring(${expression}):sub(8)`)) }
   }
 
   #stringIn(result: number): string {

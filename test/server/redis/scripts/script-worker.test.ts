@@ -119,17 +119,13 @@ test('The commands of an engine have the rights of its user, and only the keys t
 })
 
 test('An engine can send exactly one reply', () => {
-  const valid = '*2\r\n$4\r\na\r\nb\r\n:-1\r\n'
-  assert.equal(replyOf(runHijacked(valid)), valid)
-  const forged = [
-    '',
-    '+OK\r\n+OK\r\n',
-    '*2\r\n:1\r\n',
-    '$9\r\nshort\r\n',
-    '$1\r\nabc',
-    '>1\r\n:1\r\n',
-    '_\r\n',
-    '+a\nb\r\n',
-  ]
-  for (const reply of forged) assert.match(replyOf(runHijacked(reply)), /malformed/, JSON.stringify(reply))
+  for (const forged of ['', '+OK\r\n+OK\r\n', '*2\r\n:1\r\n', '>1\r\n:1\r\n'])
+    assert.equal(replyOf(runHijacked(forged)), '$-1\r\n', JSON.stringify(forged))
+  const lines = String.raw`return {{ok = 'a\r\n+b'}, {err = 'c\r\n-d\r\n'}, {big_number = '1\r\n:2'}, 'e\r\nf'}`
+  assert.equal(replyOf(run('eve', lines)), '*4\r\n+a  +b\r\n-c  -d\r\n$5\r\n1  :2\r\n$4\r\ne\r\nf\r\n')
+})
+
+test('A reply that repeats one table ever more often is refused for its size (slow)', () => {
+  const doubling = "local t = {string.rep('x', 1000)} for i = 1, 60 do t = {t, t} end return t"
+  assert.match(replyOf(run('eve', doubling)), /would read or return more than/)
 })

@@ -11,6 +11,7 @@ import { asInt, asPosition, convertArguments } from './integers.ts'
 import * as json from './json.ts'
 import * as msgpack from './msgpack.ts'
 import type { Rand48 } from './random.ts'
+import * as redis from './redis.ts'
 import * as struct from './struct.ts'
 import * as text from './text.ts'
 
@@ -57,6 +58,7 @@ export const replacementsOf = (random: Rand48): Readonly<Record<string, CReplace
   'math.ldexp': ints(2),
   'math.random': random.draw,
   'math.randomseed': random.seed,
+  'redis.pcall': redis.pcall,
   'string.byte': positions(2, 3),
   'string.char': ints(1, Infinity),
   'string.find': positions(3),
