@@ -33,7 +33,10 @@ import { metadataModifiedAtMs } from '../../model/versions/strong/key-metadata.t
 import { modifiedAtMsOf, returnedVersions, type Seen } from '../../model/versions/version-set.ts'
 import { noValues, RecordView, type VersionFormat } from './record-view.ts'
 
-export type ValueForm = Pick<ReadOptions, 'borrows' | 'isStoredForm' | 'reserve'>
+export type ValueForm = Pick<ReadOptions, 'borrows' | 'isStoredForm' | 'reserve'> & {
+  /** With `borrows`, the caller also keeps no value above `scratchBytesMax`, so the router need not copy it. */
+  readonly borrowsLarge?: boolean | undefined
+}
 
 /** How a kind of bucket turns its records into responses. */
 export type RecordFormat = VersionFormat & {
@@ -179,8 +182,7 @@ export class ResponseBuilder {
   #valuesInPlace({ cursor }: KeyRecord, checksExpiry: boolean, form: ValueForm): readonly ResponseValue[] {
     const { expiresAtMs, contentType, value: stored } = cursor
     if (!cursor.isLive(checksExpiry && expiresAtMs !== 0 ? this.#options.clock.epochMs() : 0)) return noValues
-    // Only small values are lent (`ReadOptions.borrows`). The caller may keep a larger one.
-    const isBorrowed = form.borrows === true && stored.length <= scratchBytesMax
+    const isBorrowed = form.borrows === true && (stored.length <= scratchBytesMax || form.borrowsLarge === true)
     const bytes = isBorrowed ? this.#viewOf(stored) : this.#copyOfRange(stored)
     const storeMs = writtenAtMs(cursor)
     if (!isBorrowed) return [this.responseValueOf(bytes, contentType, expiresAtMs, storeMs, form)]

@@ -27,7 +27,7 @@ import { settled } from '../../os/settled.ts'
 import type { CommandCall, RedisClient, Watched } from './client.ts'
 import { inParts } from './parts.ts'
 import { commonSlotOf } from './slots.ts'
-import { readOptionsOf } from './store-options.ts'
+import { borrowingOptionsOf, readOptionsOf } from './store-options.ts'
 
 export type DataCall = CommandCall<DataCommand>
 
@@ -126,7 +126,7 @@ export async function fetchKeys(
   return fetchEach(client, bucket, keys, calls[0]?.reserve)
 }
 
-/** Reads keys one by one, and frees each value at once, so that their total size needs no limit. */
+/** Reads keys one by one, and keeps no value, so that their total size needs no limit. */
 async function fetchHeads(
   client: RedisClient,
   bucket: ResolvedBucket,
@@ -134,7 +134,7 @@ async function fetchHeads(
 ): Promise<Map<string, Content | undefined>> {
   const contents = new Map<string, Content | undefined>()
   const fetch = (key: string, done: Callback<ReadResponse>): void =>
-    client.server.services.router.get(bucket, toBytes(key), readOptionsOf(client), (error, response) => {
+    client.server.services.router.get(bucket, toBytes(key), borrowingOptionsOf(client), (error, response) => {
       const content = response && contentIn(response)
       contents.set(key, content && { ...content, value: noBytes })
       discardValues(response?.values ?? [])

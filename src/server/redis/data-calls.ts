@@ -18,6 +18,7 @@
 
 import { waitMsOf } from '../../base/collections/wait-queue.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import { pooledBytesMax, pooledCopyOf } from '../../base/memory/byte-pool.ts'
 import { BucketLimits, Limits } from '../../config.ts'
 import { toBytes } from '../../model/redis/binary-text.ts'
 import { encodeCommandSequence, repliesIn, runCommands } from '../../model/redis/command-sequence.ts'
@@ -26,6 +27,7 @@ import { Refusal, type Reply } from '../../model/redis/reply.ts'
 import { tooMuchWork } from '../../model/redis/work.ts'
 import type { ResolvedBucket } from '../../model/requests.ts'
 import { freeBuffer } from '../../os/free-memory.ts'
+import { allocateTracked, discardValues } from '../../os/response-buffers.ts'
 import { writeAvailable } from './available-writes.ts'
 import { permissionRefusal } from './calls.ts'
 import type { RedisClient } from './client.ts'
@@ -44,7 +46,7 @@ import {
 import { ensureBucket, findBucket } from './databases.ts'
 import { notWritten, refusalOf, StoreRefusal } from './errors.ts'
 import { writeMerging } from './merging-writes.ts'
-import { readOptionsOf, writeOptionsOf } from './store-options.ts'
+import { borrowingOptionsOf, writeOptionsOf } from './store-options.ts'
 
 const noOptions = {}
 /** Supplies the role for an EXEC that has watched keys but no data commands. */
@@ -124,9 +126,17 @@ function read(
   const { calls, watched } = group
   const keys = distinctKeysOf(calls)
   if (keys.length === 1 && watched.length === 0) {
-    return client.server.services.router.get(bucket, toBytes(keys[0]!), readOptionsOf(client), (error, response) =>
-      done(response === undefined ? refusalOf(error) : runReads(client, group, limit, () => contentIn(response))),
-    )
+    // HGET needs a few bytes of a large hash. So the commands borrow the value, and only their
+    // replies are copied.
+    const { router } = client.server.services
+    return router.get(bucket, toBytes(keys[0]!), borrowingOptionsOf(client), (error, response) => {
+      if (response === undefined) return done(refusalOf(error))
+      const content = contentIn(response)
+      const borrowed = runReads(client, group, limit, () => content)
+      const replies = borrowed instanceof Refusal ? borrowed : withOwnBytes(borrowed, content?.value)
+      discardValues(response.values)
+      done(replies)
+    })
   }
   fetchKeys(client, bucket, calls, watched, limit).then(
     (contents) => done(runReads(client, group, limit, (key) => contents.get(key))),
@@ -139,6 +149,25 @@ function read(
       else done(refusalOf(thrown))
     },
   )
+}
+
+/** Copies the bytes in the replies to reads of a borrowed value. Replies with the whole value share one copy. */
+function withOwnBytes(replies: readonly Reply[], value: Uint8Array | undefined): Reply[] {
+  let whole: Uint8Array | undefined
+  const own = (reply: Reply): Reply => {
+    if (!(reply instanceof Uint8Array)) return Array.isArray(reply) ? reply.map(own) : reply
+    if (reply !== value) return copyForReply(reply)
+    whole ??= copyForReply(reply)
+    return whole
+  }
+  return replies.map(own)
+}
+
+function copyForReply(bytes: Uint8Array): Uint8Array {
+  if (bytes.length <= pooledBytesMax) return pooledCopyOf(bytes)
+  const copy = allocateTracked(bytes.length)
+  copy.set(bytes)
+  return copy
 }
 
 /** Runs commands on keys that were already fetched. It never throws, because it runs within callbacks of the router. */

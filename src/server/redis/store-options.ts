@@ -15,6 +15,15 @@ export const readOptionsOf = ({ caller, timeoutMs }: Sender) => ({
   timeoutMs,
 })
 
+/** For a read whose value is used only during its callback, whatever its size. */
+export const borrowingOptionsOf = ({ caller, timeoutMs }: Sender) => ({
+  isStoredForm: true,
+  user: caller?.name,
+  timeoutMs,
+  borrows: true,
+  borrowsLarge: true,
+})
+
 export const writeOptionsOf = ({ caller, signal, timeoutMs }: Sender) => ({
   signal,
   user: caller?.name,

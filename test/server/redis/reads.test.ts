@@ -4,6 +4,7 @@ import { connect } from 'node:net'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { textOf } from '../../../src/model/redis/binary-text.ts'
 import { dataCommands } from '../../../src/model/redis/data-commands.ts'
 import type { Callback, DataRequests } from '../../../src/model/requests.ts'
 import { randomArgs } from '../../model/redis/random-commands.ts'
@@ -49,6 +50,41 @@ test('If the store times out, every command that reads data replies TRYAGAIN (sl
     assert.match(JSON.stringify(replies), /"TRYAGAIN/, command.name)
     assert.doesNotMatch(JSON.stringify(replies), /"UNKNOWN/, command.name)
   }
+})
+
+test('Reads of one key borrow its value, and no reply refers to that memory', async () => {
+  await using lending = await RedisHarness.start()
+  await using plain = await RedisHarness.start()
+  const memory = new Uint8Array(1 << 18)
+  let lent = 0
+  lending.router.get = (_bucket, key, options, done) => {
+    const content = plain.contents.get(textOf(key))
+    if (content === undefined || !('borrowsLarge' in options)) return plain.router.get(_bucket, key, options, done)
+    lent++
+    memory.set(content.value)
+    done(undefined, { values: [{ ...content, value: memory.subarray(0, content.value.length) }] } as never)
+    memory.fill(0)
+  }
+  using first = await lending.connect()
+  using second = await plain.connect()
+  const random = new SeededRandom('borrowed values')
+  await second.call('SET', 's', numbered('', 8000).join(''))
+  await second.call('HSET', 'h', ...numbered('', 2000))
+  await second.call('SADD', 'm', ...numbered('', 1000))
+  const reads = [
+    'GETRANGE s # -#',
+    'GETRANGE s 0 #',
+    'MGET s s',
+    'STRLEN s',
+    'HGET h #',
+    'HMGET h # #',
+    'SISMEMBER m #',
+  ]
+  const draw = (): string => random.pick(reads).replaceAll('#', () => `${random.below(2000)}`)
+  const lines = Array.from({ length: 20 }, () => [draw(), 'MULTI', 'GET s', 'GETRANGE s 1 -2', 'EXEC']).flat()
+  const send = (client: RespClient) => Promise.all(lines.map((line) => client.call(...line.split(' '))))
+  assert.deepEqual(await send(first), await send(second))
+  assert.equal(lent, 40)
 })
 
 test('Large atomic reads take turns, and wait while the memory for replies is full', async () => {
