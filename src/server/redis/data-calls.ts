@@ -23,9 +23,10 @@ import { BucketLimits, Limits } from '../../config.ts'
 import { toBytes } from '../../model/redis/binary-text.ts'
 import { encodeCommandSequence, repliesIn, runCommands } from '../../model/redis/command-sequence.ts'
 import { Keyspace, type KeyspaceOptions } from '../../model/redis/keyspace.ts'
-import { Refusal, type Reply } from '../../model/redis/reply.ts'
+import { ok, Refusal, type Reply } from '../../model/redis/reply.ts'
+import { stringTypeOf } from '../../model/redis/values.ts'
 import { tooMuchWork } from '../../model/redis/work.ts'
-import type { ResolvedBucket } from '../../model/requests.ts'
+import type { ResolvedBucket, WriteOperation } from '../../model/requests.ts'
 import { freeBuffer } from '../../os/free-memory.ts'
 import { allocateTracked, discardValues } from '../../os/response-buffers.ts'
 import { writeAvailable } from './available-writes.ts'
@@ -49,6 +50,7 @@ import { writeMerging } from './merging-writes.ts'
 import { borrowingOptionsOf, writeOptionsOf } from './store-options.ts'
 
 const noOptions = {}
+const onlyOk: readonly Reply[] = [ok]
 /** Supplies the role for an EXEC that has watched keys but no data commands. */
 const watchCommand = { name: 'watch', role: 'read' } as const
 
@@ -196,6 +198,9 @@ function write(
     const writing = (bucket.conflict === 'merge' ? writeMerging : writeAvailable)(client, bucket, group, limit)
     return void writing.then(done, (thrown) => done(refusalOf(thrown)))
   }
+  const { router } = client.server.services
+  const put = putOf(client, bucket, group)
+  if (put !== undefined) return router.mutate(bucket, put, (error) => done(error ? refusalOf(error) : onlyOk))
   const keys = distinctKeysOf(calls)
   const checks = checksOf(watched)
   // A sequence may use only the request's key and the keys of its checks. So each further key gets
@@ -219,9 +224,23 @@ function write(
     neverGrows: calls.every(({ command }) => command.neverGrows),
     options: writeOptionsOf(client),
   }
-  client.server.services.router.runCommandSequence(bucket, request, (error, output) =>
+  router.runCommandSequence(bucket, request, (error, output) =>
     done(output === undefined ? refusalOf(error) : repliesIn(output)),
   )
   // The router has copied it.
   freeBuffer(value)
+}
+
+/**
+ * Returns the put that has the effect of a group, if that is an MSET of one key. Most parts of an
+ * MSET across slots are, and a shard applies a put in place.
+ */
+function putOf(client: RedisClient, bucket: ResolvedBucket, group: DataCommandGroup): WriteOperation | undefined {
+  if (group.calls.length !== 1 || group.watched.length > 0) return undefined
+  const { command, args } = group.calls[0]!
+  if (command.name !== 'mset' || args.length !== 3 || args[2]!.length > bucket.valueBytesMax) return undefined
+  const value = toBytes(args[2]!)
+  const { signal, user, timeoutMs } = writeOptionsOf(client)
+  const options = { contentType: stringTypeOf(value), needsResponse: false, signal, user, timeoutMs }
+  return { op: 'put', key: toBytes(args[1]!), value, options }
 }

@@ -1,6 +1,7 @@
 /** previous-release.test.ts shows that MSET is split as long as the cluster version is 1. */
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
+import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { connect } from '../../../src/client/connect.ts'
 import { Limits } from '../../../src/config.ts'
 import { RespClient, startRedisServer } from '../../support/redis.ts'
@@ -41,4 +42,27 @@ test('MSET: it takes any keys with nonAtomicMulti, and in the other kinds of buc
     assert.equal(await mset(client, keys, 'x'), 'OK')
     assert.deepEqual(await client.call('MGET', ...keys), Array(keys.length).fill('x'))
   }
+})
+
+test('MSET: a key that is alone in its slot is stored like the keys that share one', async () => {
+  await using store = connect({ endpoints: [`http://127.0.0.1:${server.address.port}`] })
+  await store.putBucket('db4', { consistency: 'strong', nonAtomicMulti: true, ttlMs: 3_600_000 })
+  using client = await RespClient.connect(server.port)
+  await client.call('SELECT', 4)
+  const random = new SeededRandom('mset')
+  const stateOf = async (key: string) => {
+    const url = `http://127.0.0.1:${server.address.port}/v1/kv/db4/${encodeURIComponent(key)}`
+    const response = await fetch(url)
+    const minutes = Math.round(Number(await client.call('TTL', key)) / 60)
+    return [response.status, response.headers.get('content-type'), await response.bytes(), minutes]
+  }
+  for (const before of ['DEL #', 'SET # old EX 60', 'DEL #', 'HSET # f v', 'PERSIST #']) {
+    const value = random.pick(['', '7', 'text', '\xc3\xa9', '\xff\x00']).repeat(random.pick([1, 3000]))
+    for (const key of ['alone', '{t}a']) await client.call(...before.replace('#', key).split(' '))
+    assert.equal(await mset(client, ['alone', '{t}a', '{t}b'], value), 'OK')
+    const state = await stateOf('alone')
+    assert.equal(state[0], 200)
+    assert.deepEqual(state, await stateOf('{t}a'))
+  }
+  assert.match(errorOf(await mset(client, ['alone'], 'x'.repeat(2 ** 20 + 1))), /^ERR the value would have/)
 })
