@@ -69,6 +69,8 @@ export type DataCommand = Declaration & {
    * value, such as its length.
    */
   readonly needs?: 'head' | 'summary'
+  /** Set for a write that returns stored data, as GETDEL does, or SET with the option GET. */
+  readonly returnsValues?: (args: Args) => boolean
   readonly run: CommandHandler
   /** Undefined if the command reads, or needs one order of all writes. */
   readonly merging?: Merging
@@ -90,6 +92,11 @@ export type Merging = {
   readonly ifAbsent?: { readonly isIn: (args: Args) => boolean; readonly otherwise: Reply }
   /** Called after `run` has succeeded with `reply`. */
   readonly edits: (args: Args, reply: Reply) => readonly CommandEdit[]
+}
+
+/** Returns false if the size of a command's reply does not depend on what its keys hold. */
+export function mayReturnValues({ role, needs, returnsValues }: DataCommand, args: Args): boolean {
+  return role === 'read' ? needs === undefined : returnsValues?.(args) === true
 }
 
 export function hasArity({ arity }: Declaration, args: Args): boolean {

@@ -5,7 +5,7 @@
  */
 import { Refusal, type Reply, type ReplyReason } from '../../model/redis/reply.ts'
 import { otherCommands } from '../load/refusal-ring.ts'
-import type { RedisClient } from './client.ts'
+import type { CommandCall, RedisClient } from './client.ts'
 import { bucketNameOf, noDatabase } from './databases.ts'
 
 /** Returns a name such as `client|tracking` as people type it: `CLIENT TRACKING`. */
@@ -33,4 +33,11 @@ export function countRefusal(
   // This user could not have run the command in a Redis either. It may be a tool that only monitors.
   if (bucket !== '' && !caller.may('read', bucket)) return
   client.server.services.counters.refusal({ reason, command, feature, user: caller.name, bucket }, count)
+}
+
+/** Counts a command that the running EXEC has refused. */
+export function countRefusedPart(client: RedisClient, call: CommandCall, refusal: Refusal): void {
+  countRefusal(client, call.command.name, refusal)
+  client.recorded.refusedCalls ??= new Set()
+  client.recorded.refusedCalls.add(call)
 }

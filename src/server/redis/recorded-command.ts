@@ -69,7 +69,7 @@ export class RecordedCommand implements RecordedRequest {
   user = ''
   /** Set while a command lists keys. Such a command runs alone on its connection. */
   list: RecordedRequest['list'] = undefined
-  /** The commands that the running EXEC has refused, if any. It runs alone too. */
+  /** The commands that EXEC has refused, if any. It runs alone too, or else sets them as it ends. */
   refusedCalls: Set<CommandCall> | undefined = undefined
   isRefused = false
   keyCount = 0

@@ -294,11 +294,21 @@ test('Closed connection: the writes of a transaction count only if its EXEC was 
   }
 })
 
+test('Closed connection: the writes of a transaction that waits for its slot count once', async () => {
+  const transaction = ['MULTI', 'INCR a', 'TTL a', 'INCR a', 'EXEC']
+  const { harness, client, refusals } = await begin([...transaction, ...transaction, ...transaction, 'MULTI', 'DEL a'])
+  await using _ = harness
+  await abandon(harness, client)
+  await release(harness)
+  assert.deepEqual(refusals(), { 'dropped INCR strong': 4 })
+})
+
 test('Closed connection: writes that the store aborts count, as does the rest of a command across slots', async () => {
   const aborted = new SunwiseError('ABORTED', 'The client has gone', { outcome: 'none' })
   for (const [lines, error, expected] of [
     [['SET a 1'], aborted, { 'dropped SET strong': 1 }],
     [['MULTI', 'INCR a', 'GET a', 'INCR a', 'EXEC'], aborted, { 'dropped INCR strong': 2 }],
+    [['MULTI', 'INCR a', 'TTL a', 'INCR a', 'EXEC'], aborted, { 'dropped INCR strong': 2 }],
     [[`MSET ${numbered('k', 200).join(' v ')} v`], undefined, { 'dropped MSET strong': 1 }],
   ] as const) {
     const { harness, client, refusals } = await begin(lines)

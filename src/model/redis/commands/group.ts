@@ -11,8 +11,9 @@ export const summarizing = (entry: CommandEntry): CommandEntry => ({ ...entry, n
 
 /** Returns the commands of a group. Without `keys`, the first argument is the only key. */
 export function commandsOf(group: CommandGroup, entries: readonly CommandEntry[]): readonly DataCommand[] {
-  return entries.map(
-    ({ name, arity, role, keys = oneKey, syntax, summary, run, acrossSlots, neverGrows, needs, merging }) => ({
+  return entries.map((entry) => {
+    const { name, arity, role, keys = oneKey, syntax, summary, run, acrossSlots, needs, returnsValues, merging } = entry
+    return {
       name,
       group,
       arity,
@@ -21,10 +22,11 @@ export function commandsOf(group: CommandGroup, entries: readonly CommandEntry[]
       syntax,
       summary,
       run,
-      neverGrows: neverGrows ?? role === 'read',
+      neverGrows: entry.neverGrows ?? role === 'read',
       ...(acrossSlots && { acrossSlots }),
       ...(needs && { needs }),
+      ...(returnsValues && { returnsValues }),
       ...(merging && { merging }),
-    }),
-  )
+    }
+  })
 }

@@ -173,6 +173,7 @@ export const setCommands = commandsOf('set', [
   },
   {
     name: 'spop',
+    returnsValues: () => true,
     arity: -2,
     role: 'write',
     neverGrows: true,

@@ -155,6 +155,7 @@ export const stringCommands = commandsOf('string', [
   },
   {
     name: 'set',
+    returnsValues: (args) => args.some((arg, at) => at > 2 && /^get$/i.test(arg)),
     arity: -3,
     role: 'write',
     syntax: `key value [NX | XX] [GET] [${expirySyntax} | KEEPTTL]`,
@@ -175,6 +176,7 @@ export const stringCommands = commandsOf('string', [
   setterWithTtl('psetex', 'px', 'milliseconds'),
   {
     name: 'getset',
+    returnsValues: () => true,
     arity: 3,
     role: 'write',
     syntax: 'key value',
@@ -183,6 +185,7 @@ export const stringCommands = commandsOf('string', [
   },
   {
     name: 'getdel',
+    returnsValues: () => true,
     arity: 2,
     role: 'write',
     neverGrows: true,
@@ -196,6 +199,7 @@ export const stringCommands = commandsOf('string', [
   },
   {
     name: 'getex',
+    returnsValues: () => true,
     arity: -2,
     role: 'write',
     neverGrows: true,

@@ -1,7 +1,8 @@
 /**
  * Implements MULTI, EXEC and WATCH. The data commands of a transaction run as one command sequence,
  * which makes them atomic. If the transaction has scripts, its scripts and data commands run as one
- * job (scripting.ts). Its other commands, such as PUBLISH, run after that.
+ * job (scripting.ts). Its other commands, such as PUBLISH, run after that. A transaction that needs
+ * nothing of its connection leaves it when EXEC is parsed (../slot-transaction.ts).
  *
  * A transaction that cannot be atomic is refused. If its bucket has `nonAtomicMulti` and it watches
  * no key, its commands run one after another instead.
@@ -21,7 +22,7 @@ import type { ReadResponse } from '../../../model/requests.ts'
 import { settled } from '../../../os/settled.ts'
 import type { CommandCall, QueuedTransaction, RedisClient, ServerCommand, Watched } from '../client.ts'
 import { isDataCall } from '../command-group.ts'
-import { countRefusal, isCounted, typedNameOf } from '../counted-refusals.ts'
+import { countRefusal, countRefusedPart, isCounted, typedNameOf } from '../counted-refusals.ts'
 import { runInSlot } from '../data-calls.ts'
 import { afterFailedSelect, bucketNameOf, checkAllowsNonAtomic, databaseOf, findBucket } from '../databases.ts'
 import { abandoned, countDroppedWrite, DroppedCommands, wasDropped } from '../dropped-writes.ts'
@@ -312,12 +313,6 @@ async function runInOrder(
 /** FLUSHALL is the only command that also writes to other databases than the selected one. */
 const isInStrongBucket = (client: RedisClient, { command }: CommandCall): boolean =>
   command.name !== 'flushall' && client.server.services.buckets.find(bucketNameOf(client))?.consistency === 'strong'
-
-function countRefusedPart(client: RedisClient, call: CommandCall, refusal: Refusal): void {
-  countRefusal(client, call.command.name, refusal)
-  client.recorded.refusedCalls ??= new Set()
-  client.recorded.refusedCalls.add(call)
-}
 
 async function watch(client: RedisClient, [, ...keys]: readonly string[]): Promise<Reply> {
   const transaction = transactionOf(client)
