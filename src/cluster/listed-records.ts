@@ -37,9 +37,8 @@ export class ListedRecords {
    * values from all replicas.
    */
   loadJoin({ sets, valueless }: MergedKey): Uint8Array | 'lacksValue' | SunwiseError {
-    const [first] = sets
-    // The order puts `first` last, so that the record that is returned is the one left loaded.
-    if (first !== undefined && this.#areSame([...valueless, ...sets.toReversed()])) return first
+    const first = sets[0]
+    if (first !== undefined && this.#areSame(sets, valueless)) return first
     const withValues = this.#join(emptyVersionSet, sets)
     if (withValues instanceof SunwiseError) return withValues
     // Of two versions with the same dot, a join keeps that of its first set. So `withValues` must
@@ -52,13 +51,15 @@ export class ListedRecords {
     return this.load(joined) ?? joined
   }
 
-  /** Whether all records are well formed and have one digest. The last one is then loaded. */
-  #areSame(records: readonly Uint8Array[]): boolean {
-    return records.every((bytes, index) => {
-      if (this.load(bytes) !== undefined) return false
-      if (records.length > 1) this.record.readDigest(index === 0 ? firstDigest : digest, isInTerm)
-      return index === 0 || isSameDigest(firstDigest, digest)
-    })
+  /** Whether all records are well formed and have one digest. The first of `sets` is then loaded. */
+  #areSame(sets: readonly Uint8Array[], valueless: readonly Uint8Array[]): boolean {
+    const last = sets.length + valueless.length - 1
+    for (let index = last; index >= 0; index--) {
+      if (this.load(index < sets.length ? sets[index]! : valueless[index - sets.length]!) !== undefined) return false
+      if (last > 0) this.record.readDigest(index === last ? firstDigest : digest, isInTerm)
+      if (index < last && !isSameDigest(firstDigest, digest)) return false
+    }
+    return true
   }
 
   #join(start: VersionSet, records: readonly Uint8Array[]): VersionSet | SunwiseError {

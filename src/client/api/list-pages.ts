@@ -53,7 +53,8 @@ export class ListPages {
   /** Where the next page starts. */
   cursor: Page['cursor']
   readonly #transport: Pick<Transport, 'list'>
-  readonly #request: Omit<PageRequest, 'cursor' | 'limit'>
+  /** Has all fields of a request, because replacing one in a copy is much faster than adding it. */
+  readonly #request: PageRequest
   readonly #report: (page: Page) => void
   #keysLeft: number
   /** The size of a page adapts to the size of the values, to bound the memory. */
@@ -66,11 +67,12 @@ export class ListPages {
     const [prefix, gt, gte, lt, lte] = [options.prefix, options.gt, options.gte, options.lt, options.lte].map((key) =>
       key === undefined ? undefined : keyToOwnBytes(key),
     )
-    const range = { prefix, gt, gte, lt, lte, reverse: Boolean(options.reverse) }
+    const reverse = Boolean(options.reverse)
     this.cursor = cursor
     this.#transport = transport
     this.#keysLeft = keysMaxOf(options)
-    this.#request = { ...range, r, values, signal, wholePartitions: this.#keysLeft === Number.POSITIVE_INFINITY }
+    const wholePartitions = this.#keysLeft === Number.POSITIVE_INFINITY
+    this.#request = { prefix, gt, gte, lt, lte, reverse, r, values, signal, wholePartitions, cursor, limit: 0 }
     this.#report = degradedReporterOf(options)
     this.#pageKeys = values ? firstPageKeys : Limits.listLimitDefault
   }

@@ -28,11 +28,18 @@ export type ReplicaSetRead = {
   waiting: number
   acks: number
   /** In the order in which they arrived. */
-  readonly responses: { readonly node: string; readonly pages: PagesByPartition }[]
+  readonly responses: NodeResponse[]
 }
 
 /** The response of a node. It has a page for each requested partition that the round still has. */
-type PagesByPartition = readonly ReplicaPage[]
+type NodeResponse = {
+  readonly node: string
+  /** The first partition of the round, whose page is at index 0. */
+  readonly first: number
+  readonly pages: readonly ReplicaPage[]
+}
+
+export const pageOf = ({ first, pages }: NodeResponse, partition: number): ReplicaPage => pages[partition - first]!
 
 /**
  * What to request from one node: its reads, and their partitions in ascending order. It sends
@@ -100,15 +107,17 @@ export function assignReplicas(
     }
     byRead.set(read, shares)
   }
+  let shares: readonly NodeQuery[] = []
   for (let index = 0; index < round.length; index++) {
-    for (const share of byRead.get(round[index]!) ?? []) share.partitions.push(partition + index)
+    if (index === 0 || round[index] !== round[index - 1]) shares = byRead.get(round[index]!) ?? []
+    for (const share of shares) share.partitions.push(partition + index)
   }
   return byNode
 }
 
 /** Returns each read of the round once, ordered by their first partitions. */
-export function readsOf({ round }: ListRound): ReplicaSetRead[] {
-  return [...new Set(round)]
+export function readsOf({ round, partition }: ListRound): ReplicaSetRead[] {
+  return round.filter((read, index) => read.partition === partition + index)
 }
 
 export function isInRound({ round, partition }: ListRound, read: ReplicaSetRead): boolean {
@@ -130,8 +139,8 @@ export function addsNothing(
   receipt: Receipt | undefined,
 ): boolean {
   if (receipt === undefined || responses.length < receipt.acks || (groups !== wanted && !receipt.degraded)) return false
-  for (const { pages } of responses) {
-    const { entries, end, isDurable } = pages[partition]!
+  for (const response of responses) {
+    const { entries, end, isDurable } = pageOf(response, partition)
     if (entries.length > 0 || end !== undefined || (receipt.durable && !isDurable)) return false
   }
   return true

@@ -26,7 +26,7 @@ import type { CursorScope } from '../cursor.ts'
 import type { Found } from '../found.ts'
 import { ListedRecords } from '../listed-records.ts'
 import { type MergedKey, mergePages } from '../replica/replica-pages.ts'
-import { addsNothing, leastReceipt, type ReplicaSetRead, receiptOf } from './list-replicas.ts'
+import { addsNothing, leastReceipt, pageOf, type ReplicaSetRead, receiptOf } from './list-replicas.ts'
 
 /** Returns the live values of a record, or undefined if it is malformed. */
 export type ValuesOfRecord = (record: KeyRecord, nowMs: number) => readonly Pick<Version, 'value'>[] | undefined
@@ -60,8 +60,6 @@ type Obstacle = 'undecided' | 'unreadable'
 /** Maximum keys in a response that is merged with others. Merging takes about a millisecond. */
 export const keysPerRequest = 256
 
-const liveOf: ValuesOfRecord = ({ versions }, nowMs) => versions.filter((version) => isLive(version, nowMs))
-
 export const needsValues = ({ scope, valuesOf }: OpenPage): boolean => scope.values || valuesOf !== undefined
 
 /** Returns whether the page has reached its limit of keys or bytes. */
@@ -88,7 +86,7 @@ export class PageFiller {
     const { partition } = page
     // Fast path: most partitions have no keys with the prefix.
     if (addsNothing(read, partition, page.receipt)) return advanceTo(page, undefined)
-    const pages = read.responses.map((response) => response.pages[partition]!)
+    const pages = read.responses.map((response) => pageOf(response, partition))
     const receipt = receiptOf(read, pages)
     page.receipt = page.receipt === undefined ? receipt : leastReceipt(page.receipt, receipt)
     const { keys, reach } = mergePages(pages, page.scope.bounds?.isReverse)
@@ -125,17 +123,26 @@ export class PageFiller {
     const record = this.#records.loadJoin(merged)
     if (record === 'lacksValue') return readAgainFrom(page, key)
     if (record instanceof SunwiseError) return 'unreadable'
-    const live = (page.valuesOf ?? liveOf)(this.#records.record, nowMs)
-    if (live === undefined) return 'unreadable'
-    if (live.length === 0 && !page.withDeleted) {
+    const bytes = liveBytesOf(this.#records.record, nowMs, page.valuesOf)
+    if (bytes === 'unreadable') return bytes
+    if (bytes === 'dead' && !page.withDeleted) {
       page.dead++
       return 'dead'
     }
     // A view would keep the replica's whole response in memory, with the values of expired keys.
     if (page.scope.values) page.found.push({ record: pooledCopyOf(record), receipt })
-    for (const { value } of live) page.bytes += value.length
+    if (bytes !== 'dead') page.bytes += bytes
     return show(page, key)
   }
+}
+
+/** Returns the total size of a record's live values. */
+function liveBytesOf(record: KeyRecord, nowMs: number, valuesOf?: ValuesOfRecord): number | 'dead' | 'unreadable' {
+  const { set, cursor } = record
+  if (valuesOf === undefined && set === undefined) return cursor.isLive(nowMs) ? cursor.value.length : 'dead'
+  const live = valuesOf ? valuesOf(record, nowMs) : record.versions.filter((version) => isLive(version, nowMs))
+  if (live === undefined) return 'unreadable'
+  return live.length === 0 ? 'dead' : live.reduce((bytes, { value }) => bytes + value.length, 0)
 }
 
 function show(page: OpenPage, key: Uint8Array): 'shown' {

@@ -341,7 +341,7 @@ export class QuorumList {
     const replicaMap = this.#options.replicaMap()
     const sites =
       replicaScope === 'everySite' ? Map.groupBy(nodes, (node) => replicaMap.siteOf(node)).values() : [nodes]
-    const wanted = Array.from(sites, (group) => maskOf(nodes, group))
+    const wanted = [...sites].map((group) => maskOf(nodes, group))
     const health = healthOf(replicaMap, nodes)
     if (resyncing?.partition === partition) health.resyncing = maskOf(nodes, resyncing.nodes)
     const groups = countedGroups(wanted, level, health)
@@ -363,7 +363,8 @@ export class QuorumList {
     const after = partitions[0] === list.partition ? list.after : undefined
     const withValues = needsValues(list) && (sendsValues || list.wantsAllValues)
     const isValueless = needsValues(list) && !withValues
-    const range = { partitions, prefix: list.scope.prefix, after, bounds: list.scope.bounds, isValueless }
+    const { prefix, bounds } = list.scope
+    const range = { partitions, prefix, after, bounds, isValueless }
     const sentMs = clock.monotonicMs()
     const query = { list, node, reads, range, sentMs }
     list.queries.add(query)
@@ -382,14 +383,19 @@ export class QuorumList {
     const limit = isAlone ? wanted : Math.min(keysPerRequest, wanted + list.dead)
     const withDead = !isAlone && (list.withDeleted || list.dead < list.deadWanted)
     const liveAtMs = withDead ? undefined : clock.epochMs()
-    const requested = { ...range, bucketId: list.bucket.id, limit, bytesMax, withValues, liveAtMs }
-    const request = isAlone
-      ? {
-          ...requested,
-          bytesMax: Limits.listResponseBytesMax,
-          sole: { wholePartitions: list.wholePartitions },
-        }
-      : requested
+    const request = {
+      partitions,
+      bucketId: list.bucket.id,
+      prefix,
+      after,
+      bounds,
+      limit,
+      bytesMax: isAlone ? Limits.listResponseBytesMax : bytesMax,
+      withValues,
+      isValueless,
+      liveAtMs,
+      sole: isAlone ? { wholePartitions: list.wholePartitions } : undefined,
+    }
     replicas
       .of(node)
       .page(request, { purpose: 'client', timeoutMs }, (error, page) => this.#take(query, page ?? error!))
@@ -413,11 +419,12 @@ export class QuorumList {
     list.slow.delete(node)
     list.skipped += ((response as StoredPage).skipped ?? 0) / acksOfGroups(reads[0]!.groups, list.level)
     const { partitions } = range
-    const byPartition = new Array<ReplicaPage>(partitions.at(-1)! + 1)
-    for (let index = 0; index < pages.length; index++) byPartition[partitions[index]!] = pages[index]!
+    const first = list.partition
+    const inRound = new Array<ReplicaPage>(partitions[pages.length - 1]! + 1 - first)
+    for (let index = 0; index < pages.length; index++) inRound[partitions[index]! - first] = pages[index]!
     for (const read of reads) {
       read.acks |= bitOf(read.nodes.indexOf(node))
-      read.responses.push({ node, pages: byPartition })
+      read.responses.push({ node, first, pages: inRound })
     }
     // The round can include only what this response covers. If that ends within a partition, the
     // round still has that partition, but none after it.

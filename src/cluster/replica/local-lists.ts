@@ -94,10 +94,9 @@ export class LocalLists {
     const frame = encodeList({ ...request, partitions: upTo(request.partitions, isOther) })
     const handler = handlerOf((result) => {
       if (!(result instanceof ResponseFrame)) return done(result, undefined)
-      done(undefined, {
-        ...decodePage(result, request.borrows),
-        isDurable: !this.#shards.readerOf(first).mayHoldUnsynced,
-      })
+      const { entries, covered, end, checksum, skipped } = decodePage(result, request.borrows)
+      const isDurable = !this.#shards.readerOf(first).mayHoldUnsynced
+      done(undefined, { entries, covered, end, checksum, skipped, isDurable })
     })
     frame.deadline = Math.ceil(this.#options.clock.monotonicMs() + timeoutMs)
     this.#shards.sendRequest(frame, handler, 0)

@@ -8,9 +8,6 @@ import { EntryReader } from '../../engine/storage/page-entries.ts'
 import { partitionOfSlot, slotOfKey } from '../../model/slots.ts'
 import type { StoredPage } from './local-lists.ts'
 
-/** A key and its version set on one replica. */
-export type PageEntry = { readonly key: Uint8Array; readonly set: Uint8Array }
-
 /**
  * The next keys of a partition on one replica. They are checked, but stay encoded until they are
  * used. An object for each waiting key would survive garbage collections, and make them slow.
@@ -25,8 +22,8 @@ export type ReplicaPage = Pick<StoredPage, 'entries' | 'end' | 'isDurable'> & {
 /** A key and its version sets on all replicas that have it. `valueless` has the sets that were sent without values. */
 export type MergedKey = {
   readonly key: Uint8Array
-  readonly sets: Uint8Array[]
-  readonly valueless: Uint8Array[]
+  sets: readonly Uint8Array[]
+  valueless: readonly Uint8Array[]
   /** A replica that has skipped dead keys did not send this one, so it may have deleted it. */
   mayBeDeleted: boolean
 }
@@ -54,41 +51,60 @@ export function mergePages(
   readonly keys: readonly MergedKey[]
   readonly reach: Uint8Array | undefined
 } {
-  const compare = isReverse ? descending : compareKeys
-  const reach = reachOf(pages, compare)
-  const decoded = pages.map(entriesOf)
-  const positions = pages.map(() => 0)
+  const reach = reachOf(pages, isReverse ? descending : compareKeys)
+  const sign = isReverse ? -1 : 1
+  const inputs = pages.map((page) => new MergeInput(page))
   const keys: MergedKey[] = []
   for (;;) {
-    const least = nextKeyOf(decoded, positions, compare)
-    if (least === undefined || (reach !== undefined && compare(least, reach) > 0)) return { keys, reach }
-    const merged: MergedKey = { key: least, sets: [], valueless: [], mayBeDeleted: false }
-    for (const [index, entries] of decoded.entries()) {
-      const entry = entries[positions[index]!]
-      if (entry === undefined || compare(entry.key, least) !== 0) {
-        merged.mayBeDeleted ||= pages[index]!.hasSkipped === true
-        continue
-      }
-      merged[pages[index]!.isValueless ? 'valueless' : 'sets'].push(entry.set)
-      positions[index]!++
+    let least: MergeInput | undefined
+    for (const input of inputs)
+      if (input.hasEntry && (least === undefined || sign * input.compareTo(least.key) < 0)) least = input
+    if (least === undefined || (reach !== undefined && sign * least.compareTo(reach) > 0)) return { keys, reach }
+    const merged: MergedKey = { key: least.key, sets: noSets, valueless: noSets, mayBeDeleted: false }
+    for (const input of inputs) {
+      if (input === least || (input.hasEntry && input.compareTo(merged.key) === 0)) input.moveEntryTo(merged)
+      else merged.mayBeDeleted ||= input.page.hasSkipped === true
     }
     keys.push(merged)
   }
 }
 
-/** Returns the first of the keys at which the pages stand, or undefined if all are used up. */
-function nextKeyOf(
-  decoded: readonly (readonly PageEntry[])[],
-  positions: readonly number[],
-  compare: KeyOrder,
-): Uint8Array | undefined {
-  let least: Uint8Array | undefined
-  for (let index = 0; index < decoded.length; index++) {
-    const key = decoded[index]![positions[index]!]?.key
-    if (key !== undefined && (least === undefined || compare(key, least) < 0)) least = key
+/** A page in a merge, and its next entry. */
+class MergeInput {
+  readonly page: ReplicaPage
+  hasEntry: boolean
+  readonly #reader: EntryReader
+  #key: Uint8Array | undefined = undefined
+
+  constructor(page: ReplicaPage) {
+    this.page = page
+    this.#reader = new EntryReader(page.entries)
+    this.hasEntry = this.#reader.next()
   }
-  return least
+
+  get key(): Uint8Array {
+    this.#key ??= keyOf(this.page, this.#reader)
+    return this.#key
+  }
+
+  compareTo(key: Uint8Array): number {
+    return compareBytes(this.page.entries, this.#reader.keyStart, this.#reader.keyEnd, key, 0, key.length)
+  }
+
+  moveEntryTo(merged: MergedKey): void {
+    const set = setOf(this.#reader)
+    if (this.page.isValueless === true) merged.valueless = withSet(merged.valueless, set)
+    else merged.sets = withSet(merged.sets, set)
+    this.#key = undefined
+    this.hasEntry = this.#reader.next()
+  }
 }
+
+const noSets: readonly Uint8Array[] = []
+
+/** Most keys have one set of each kind. `push` would reserve space for many more. */
+const withSet = (sets: readonly Uint8Array[], set: Uint8Array): readonly Uint8Array[] =>
+  sets.length === 0 ? [set] : [...sets, set]
 
 /** The range of keys that was requested from a replica. */
 export type PageRange = KeySelection & {
@@ -103,13 +119,15 @@ export type PageRange = KeySelection & {
  */
 export function readPages(
   { partitions, prefix, after, bounds, isValueless }: PageRange,
-  { entries: bytes, covered, end, skipped = 0, isDurable }: StoredPage,
+  response: StoredPage,
 ): readonly ReplicaPage[] | undefined {
+  const { entries: bytes, covered, end } = response
   if (covered < 1 || covered > partitions.length) return undefined
   const reader = new EntryReader(bytes)
   const range = rangeOf({ prefix, after: undefined, bounds })
   const sign = range.isReverse ? -1 : 1
   const pageStarts = [0]
+  let hasKeysAlone = false
   // The previous key of the partition is `previous[previousStart..previousEnd)`.
   let previous = after ?? noBytes
   let previousStart = 0
@@ -128,6 +146,7 @@ export function readPages(
     }
     if (compareToPrevious(bytes, keyStart, keyEnd) <= 0) return undefined
     if (!isInRange(range, bytes, keyStart, keyEnd)) return undefined
+    hasKeysAlone ||= reader.end === keyEnd
     previous = bytes
     previousStart = keyStart
     previousEnd = keyEnd
@@ -139,26 +158,38 @@ export function readPages(
     if (pageStarts.length === covered && isBeforeLastKey) return undefined
     if (covered === 1 && after !== undefined && sign * compareKeys(end, after) <= 0) return undefined
   }
-  const empty = { entries: noBytes, end: undefined, isDurable, isValueless, hasSkipped: skipped > 0 }
-  return partitions.slice(0, covered).map((_, index) => {
-    const start = pageStarts[index] ?? bytes.length
-    const stop = pageStarts[index + 1] ?? bytes.length
-    const pageEnd = index === covered - 1 ? end : undefined
-    if (start === stop && pageEnd === undefined) return empty
-    // A copy, so that the keys of one partition do not keep those of all others in memory.
-    return { ...empty, entries: covered === 1 ? bytes : copyOf(bytes, start, stop), end: pageEnd }
-  })
+  return splitAt(pageStarts, response, isValueless, covered > 1 && hasKeysAlone)
 }
 
-/** Decodes the entries of a page from `readPages`. The sets are views of the page. */
-export function entriesOf({ entries }: ReplicaPage): readonly PageEntry[] {
-  const reader = new EntryReader(entries)
-  const decoded: PageEntry[] = []
-  while (reader.next()) {
-    // Copy the key, so that it does not keep the sets in memory. A page without sets is mostly
-    // keys, so there a view is enough.
-    if (reader.end === reader.keyEnd) decoded.push({ key: reader.key, set: noBytes })
-    else decoded.push({ key: copyOf(entries, reader.keyStart, reader.keyEnd), set: reader.set })
+/**
+ * Returns the page of each covered partition. A key without a set is a view of its page, so such
+ * pages are copies, or that key would keep all other partitions in memory.
+ */
+function splitAt(
+  pageStarts: readonly number[],
+  { entries: bytes, covered, end, skipped = 0, isDurable }: StoredPage,
+  isValueless: boolean | undefined,
+  copies: boolean,
+): ReplicaPage[] {
+  const empty = { entries: noBytes, end: undefined, isDurable, isValueless, hasSkipped: skipped > 0 }
+  const pages = new Array<ReplicaPage>(covered).fill(empty)
+  for (let index = 0; index < covered; index++) {
+    const start = index < pageStarts.length ? pageStarts[index]! : bytes.length
+    const stop = index + 1 < pageStarts.length ? pageStarts[index + 1]! : bytes.length
+    const pageEnd = index === covered - 1 ? end : undefined
+    if (start === stop && pageEnd === undefined) continue
+    const entries = copies ? copyOf(bytes, start, stop) : bytes.subarray(start, stop)
+    pages[index] = { entries, end: pageEnd, isDurable, isValueless, hasSkipped: empty.hasSkipped }
   }
-  return decoded
+  return pages
 }
+
+/**
+ * Returns a copy of the current key, so that it does not keep the sets in memory. A page without
+ * sets is mostly keys, so there a view is enough.
+ */
+function keyOf({ entries }: ReplicaPage, reader: EntryReader): Uint8Array {
+  return reader.end === reader.keyEnd ? reader.key : copyOf(entries, reader.keyStart, reader.keyEnd)
+}
+
+const setOf = (reader: EntryReader): Uint8Array => (reader.end === reader.keyEnd ? noBytes : reader.set)

@@ -16,7 +16,7 @@
 import { PoolingAllocator } from '../../base/memory/buffer-allocator.ts'
 import { type Arena, offsetInSlab } from '../storage/memory/arena.ts'
 import type { HashIndex } from '../storage/memory/hash-index.ts'
-import { compareRecords, compareTo, type SortedKeys } from '../storage/memory/sorted-keys.ts'
+import { compareRecords, compareTo, type RecordVisitor, type SortedKeys } from '../storage/memory/sorted-keys.ts'
 import {
   type MergeInput,
   MergingIterator,
@@ -36,7 +36,7 @@ import {
   type ResidentRecords,
   signOf,
 } from './key-page.ts'
-import { type BucketRange, compareKeys, startOf } from './key-range.ts'
+import { greaterKey, startOf } from './key-range.ts'
 import { passEntriesMax } from './sorted-keys-cache.ts'
 
 /** Maximum records from memory per page, which keeps the sorting short. */
@@ -121,24 +121,25 @@ export class KeyLister {
     )
   }
 
-  #inOrder(order: SortedKeys, { bucketId, low, high }: KeySearch, found: ResidentCollector): ResidentRecords {
+  #inOrder(order: SortedKeys, range: KeySearch, found: ResidentCollector): ResidentRecords {
+    const { bucketId, low, high } = range
     const { lookups } = order
     for (let leaf = order.leafOf(bucketId, low, 0, low.length); leaf < order.leaves; leaf++) {
-      for (const address of order.recordsOf(leaf, bucketId, low, high)) found.add(address)
+      const isFull = order.visitLeaf(leaf, range, found.addUntilFull)
       const visits = order.lookups - lookups
+      if (isFull) return found.toResident(visits, found.lastKey)
       const last = order.lastOf(leaf)
       if (last === undefined || last.bucketId > bucketId) break
       if (high !== undefined && compareTo(last, bucketId, high, 0, high.length) >= 0) break
-      const isEnough = found.fullness >= 1 || visits >= residentVisitsMax
       // A truncated key order may end before the partition does.
-      if (isEnough || leaf + 1 === order.leaves) return found.toResident(visits, last.key)
+      if (visits >= residentVisitsMax || leaf + 1 === order.leaves) return found.toResident(visits, last.key)
     }
     return found.toResident(order.lookups - lookups, undefined)
   }
 
   /**
-   * Searches a key order backwards. A partial result ends with the greatest key of a leaf, because
-   * a leaf does not store its least key.
+   * Searches a key order backwards. A partial result that is not full ends with the greatest key of
+   * a leaf, because a leaf does not store its least key.
    */
   #inReverseOrder(order: SortedKeys, range: KeySearch, found: ResidentCollector): ResidentRecords {
     const { bucketId, low } = range
@@ -150,19 +151,15 @@ export class KeyLister {
       const last = order.lastOf(leaf)
       if (last !== undefined && compareTo(last, bucketId, low, 0, low.length) < 0) break
       // A truncated key order may begin after the partition does.
-      const isEnd = found.fullness >= 1 || visits >= residentVisitsMax || (leaf === 0 && !order.includes(bucketId, low))
-      const addresses = order.recordsOf(leaf, bucketId, low, high).reverse()
-      visits = order.lookups - lookups
-      if (isEnd) {
+      if (visits >= residentVisitsMax || (leaf === 0 && !order.includes(bucketId, low))) {
         // The page must end at a known key, and the order knows only the greatest key of this leaf.
         // So take that key's record, and leave the rest of the leaf to the next page.
-        const { key } = last!
-        const [greatest] = addresses
-        if (greatest !== undefined && compareKeys(keyOf(listedRecordAt(this.#arena, greatest)), key) === 0)
-          found.add(greatest)
-        return found.toResident(visits, key)
+        order.visitLeaf(leaf, { ...range, low: greaterKey(low, last!.key) }, found.addUntilFull)
+        return found.toResident(order.lookups - lookups, last!.key)
       }
-      for (const address of addresses) found.add(address)
+      const isFull = order.visitLeaf(leaf, range, found.addUntilFull)
+      visits = order.lookups - lookups
+      if (isFull) return found.toResident(visits, found.lastKey)
     }
     return found.toResident(visits, undefined)
   }
@@ -203,6 +200,16 @@ class ResidentCollector {
     else this.#skipped++
   }
 
+  readonly addUntilFull: RecordVisitor = (address) => {
+    this.add(address)
+    return this.fullness >= 1
+  }
+
+  /** The key of the last record. The collector must have one. */
+  get lastKey(): Uint8Array {
+    return keyOf(listedRecordAt(this.#arena, this.#addresses.at(-1)!))
+  }
+
   /** Sorts the records, and keeps enough for a page. Returns the last one, or 0 if there are too few. */
   keepFirst(compare: (a: number, b: number) => number): number {
     const sorted = this.#addresses.sort(compare)
@@ -221,15 +228,6 @@ class ResidentCollector {
 
 function listedRecordAt(arena: Arena, address: number): ListedRecord {
   return { u8: arena.u8Of(address), i32: arena.i32Of(address), at: offsetInSlab(address) }
-}
-
-/** Whether one seek in a key order proves that memory has no record of an ascending range. */
-export function hasNoKeys(order: SortedKeys, { bucketId, low, high, isReverse }: BucketRange): boolean {
-  if (isReverse || high === undefined) return false
-  const leaf = order.leafOf(bucketId, low, 0, low.length)
-  if (leaf >= order.leaves || order.recordsOf(leaf, bucketId, low, high).length > 0) return false
-  const last = order.lastOf(leaf)
-  return last === undefined || compareTo(last, bucketId, high, 0, high.length) >= 0
 }
 
 const never = (): boolean => false

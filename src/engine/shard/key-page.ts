@@ -8,7 +8,7 @@
  * expired.
  */
 
-import { compareBytes, copyAligned, wordViewOf } from '../../base/bytes.ts'
+import { compareBytes, copyAligned, copyOf, wordViewOf } from '../../base/bytes.ts'
 import {
   bucketIdAt,
   hasMetadataAt,
@@ -247,7 +247,7 @@ function isIdempotencyRecord(u8: Uint8Array, at: number): boolean {
 
 /** Returns a copy of the record's key. */
 export function keyOf({ u8, at }: Pick<ListedRecord, 'u8' | 'at'>): Uint8Array {
-  return u8.slice(keyStartAt(at), keyEndAt(u8, at))
+  return copyOf(u8, keyStartAt(at), keyEndAt(u8, at))
 }
 
 /**

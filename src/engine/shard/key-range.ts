@@ -1,5 +1,5 @@
 /** Converts the prefix, cursor and bounds of a list into one range of keys, in byte order. */
-import { compareBytes } from '../../base/bytes.ts'
+import { compareBytes, copyOf } from '../../base/bytes.ts'
 import { Limits } from '../../config.ts'
 
 /** Restricts a list under one tag to the keys in [from, to). */
@@ -56,9 +56,10 @@ export function positionBefore(key: Uint8Array, isReverse = false): Uint8Array |
 
 /** Returns the least key that is greater than all keys with the prefix, if there is one. */
 export function endOfPrefix(prefix: Uint8Array): Uint8Array | undefined {
-  const last = prefix.findLastIndex((byte) => byte !== 0xff)
+  let last = prefix.length - 1
+  while (last >= 0 && prefix[last] === 0xff) last--
   if (last < 0) return undefined
-  const end = Uint8Array.from(prefix.subarray(0, last + 1))
+  const end = copyOf(prefix, 0, last + 1)
   end[last]!++
   return end
 }

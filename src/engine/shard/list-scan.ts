@@ -2,9 +2,9 @@
  * Does one iteration's work on a list (lists.ts). It visits the partitions in order, until the
  * response is full or the iteration has checked enough records. Each partition takes four steps:
  *
- * 1. Skip it if filters rule it out: prefix-filter.ts for memory, and
+ * 1. Skip it if filters rule it out: prefix-filters.ts for memory, and
  *    engine/storage/tables/format/range-filter.ts for tables. Most partitions have no key with a
- *    prefix such as `user:42:`.
+ *    prefix such as `user:42:`. If no filter of memory can tell, one seek in the key order may.
  * 2. Find its **key order**, which is a sorted index of its keys in memory. Without one, the list
  *    makes a **pass** over all of them.
  * 3. Read a page of its keys (key-lister.ts).
@@ -20,7 +20,7 @@ import type { ShardStore } from '../storage/store.ts'
 import { RangeProbe } from '../storage/tables/format/range-filter.ts'
 import type { FetchedPage } from '../storage/tables/reads/page-reads.ts'
 import type { DeadRanges } from './dead-ranges.ts'
-import { hasNoKeys, type KeyLister } from './key-lister.ts'
+import type { KeyLister } from './key-lister.ts'
 import { type KeyPage, type KeySearch, keyOf } from './key-page.ts'
 import { rangeOf } from './key-range.ts'
 import type { ReplicaListRequest } from './list-codec.ts'
@@ -36,6 +36,10 @@ const partitionVisitsMax = 2000
 const visitsPerPartition = 20
 /** Cost of skipping a partition that filters rule out, in records. */
 const visitsPerSkip = 2
+/** Cost of a seek in a key order, in records. */
+const visitsPerSeek = 10
+/** A list adds a filter for its prefix if it searches this many partitions in vain, and most of them. */
+const missesMin = 4
 /** Keys are spread unevenly, so a page looks for more of them in memory than it expects there. */
 const residentMargin = { factor: 1.25, keys: 32 } as const
 
@@ -98,6 +102,9 @@ export class ListScan {
   readonly #wholeRange: ReusedSearch
   readonly #probe: RangeProbe
   readonly #filter: PrefixFilter | undefined
+  /** Number of partitions whose memory no filter has ruled out, and of those that had a record. */
+  #searched = 0
+  #matched = 0
 
   /** The records of the previous scan become invalid. */
   constructor(sources: ScanSources, wanted: ScanCommand, monotonicMs: number) {
@@ -108,13 +115,20 @@ export class ListScan {
     sources.lister.releasePages()
     this.#wholeRange = newSearch(wanted, undefined)
     this.#probe = new RangeProbe(wanted.bucketId, this.#wholeRange)
-    // The filter has only prefixes that end with a delimiter, such as `user:`. A list of one
-    // partition has nothing to skip, so writes need not update a filter for it.
-    const usesFilter = this.#probe.isDelimited && wanted.partitions.length > 1
-    this.#filter = usesFilter ? sources.orders.prefixFilter(monotonicMs) : undefined
+    // A list of one partition has nothing to skip, so writes need not update a filter for it.
+    const { partitions, bucketId, prefix } = wanted
+    this.#filter = partitions.length > 1 ? sources.orders.filters.select(bucketId, prefix, monotonicMs) : undefined
   }
 
   run(): ScanResult {
+    const result = this.#listPartitions()
+    const misses = this.#searched - this.#matched
+    if (misses >= missesMin && misses > 2 * this.#matched)
+      this.#sources.orders.filters.addLengthOf(this.#wanted.prefix, this.#monotonicMs)
+    return result
+  }
+
+  #listPartitions(): ScanResult {
     const { partitions } = this.#wanted
     let index = 0
     for (; index < partitions.length && !this.selection.isFull && this.visits < visitsMax; index++) {
@@ -125,24 +139,30 @@ export class ListScan {
     return { index, end: undefined, isFinal: index === partitions.length || this.selection.isFull }
   }
 
-  /**
-   * Whether the filters prove that neither memory nor tables have a key of the list in a partition.
-   */
+  /** Whether neither memory nor tables can have a key of the list in a partition. */
   #isRuledOut(partition: number): boolean {
-    if (this.#mayBeInMemory(partition) || this.#mayBeInTables(partition)) return false
+    if (this.#sources.store.index.entriesOf(partition) > 0 && this.#mayBeInMemory(partition)) return false
+    if (this.#mayBeInTables(partition)) return false
     this.visits += visitsPerSkip
     return true
   }
 
   #mayBeInMemory(partition: number): boolean {
-    const { store, orders } = this.#sources
+    const { orders } = this.#sources
     const filter = this.#filter
-    if (store.index.entriesOf(partition) === 0) return false
-    if (filter === undefined) return true
-    // Adding a large partition to the filter would block the shard for too long. The filter never
-    // rules out a partition that it does not include.
-    if (!orders.isNeeded(partition)) this.visits += filter.include(partition)
-    return filter.mayHaveKeys(partition, this.#probe)
+    if (filter !== undefined) {
+      // Adding a large partition to the filter would block the shard for too long. The filter never
+      // rules out a partition that it does not include.
+      if (!orders.isNeeded(partition)) this.visits += filter.include(partition)
+      if (!filter.mayHaveKeys(partition)) return false
+    }
+    this.#searched++
+    const order = orders.find(partition, this.#wholeRange, this.#monotonicMs)
+    if (order === undefined) return true
+    const { lookups } = order
+    const mayHaveKeys = order.mayHaveKeys(this.#wholeRange)
+    this.visits += order.lookups - lookups + visitsPerSeek
+    return mayHaveKeys
   }
 
   #mayBeInTables(partition: number): boolean {
@@ -165,7 +185,6 @@ export class ListScan {
     // The list starts over once the order is built, which would discard the results of earlier
     // partitions. So it waits only if this partition is its first.
     if (order === 'needsOrder') return isFirst ? order : stopBefore(index)
-    if (!isFirst && order !== undefined && this.#seekFindsNothing(partition, search, order)) return undefined
 
     // A jump over dead keys would split the partition.
     const jump = staysWhole ? undefined : this.#sources.deadRanges.jump(partition, search, this.#monotonicMs)
@@ -176,6 +195,7 @@ export class ListScan {
     if (page === 'needsBlocks') return this.#mayFetch ? page : stopBefore(index)
     this.visits += page.visits + visitsPerPartition
     wanted.skipped += page.skipped
+    if (page.records.length + page.skipped > 0) this.#matched++
     this.#sources.deadRanges.remember(partition, search, page, this.#monotonicMs)
 
     return this.#take(index, page, staysWhole)
@@ -227,17 +247,6 @@ export class ListScan {
     const order = orders.makeNow(partition, this.#monotonicMs)
     if (order !== undefined) this.visits += entries
     return order
-  }
-
-  /**
-   * Whether one seek in the key order and the filters of the tables show that a partition has no
-   * key of the list. That is common with a rare prefix, and reading a page costs several seeks.
-   */
-  #seekFindsNothing(partition: number, search: KeySearch, order: SortedKeys): boolean {
-    const { lookups } = order
-    if (!hasNoKeys(order, search) || this.#mayBeInTables(partition)) return false
-    this.visits += order.lookups - lookups + visitsPerPartition
-    return true
   }
 
   #readPage(
@@ -303,18 +312,21 @@ export function isWorthAnOrder(
 
 function newSearch(wanted: ScanCommand, after: Uint8Array | undefined): ReusedSearch {
   const { prefix, bounds, bucketId, liveAtMs, isMerged, limit, bytesMax } = wanted
-  const withDead = liveAtMs === undefined
-  const search = {
+  const { low, high, isReverse } = rangeOf({ prefix, after, bounds })
+  // One literal, because adding fields to an object costs more than a short search.
+  return {
     bucketId,
+    low,
+    high,
+    isReverse,
     nowMs: liveAtMs ?? 0,
-    withDead,
+    withDead: liveAtMs === undefined,
     isMerged,
     limit,
     residentLimit: limit,
     visitsMax,
     bytesMax,
-  }
-  return Object.assign(rangeOf({ prefix, after, bounds }), search)
+  } as ReusedSearch
 }
 
 /** Leaves the whole partition at `index` to a later iteration or response. */

@@ -33,7 +33,7 @@ import type { Responses } from './shard-responses.ts'
 import { SortedKeysCache } from './sorted-keys-cache.ts'
 
 /**
- * Share of a shard's memory budget for the key orders and the prefix filter of lists. Beyond it,
+ * Share of a shard's memory budget for the key orders and the prefix filters of lists. Beyond it,
  * small partitions are scanned, and a large one drops the least recently used order. If a single
  * order exceeds it, that order is truncated, and the list waits for an order of the other keys.
  */
@@ -115,17 +115,26 @@ export class Lists {
 
   /** Queues a list command for the end of the iteration. */
   receive(thread: number, u8: Uint8Array, i32: Int32Array, start: number): void {
-    const { sole, ...request } = decodeList(frame.moveTo(u8, i32, start))!
+    const request = decodeList(frame.moveTo(u8, i32, start))!
     const nowMs = this.#options.monotonicMs()
     const leftMs = frame.deadlineMs(nowMs) + this.#options.responses.lagMsOf(thread, nowMs) - nowMs
     this.#pendingCount++
     this.#queue.push({
-      ...request,
+      partitions: request.partitions,
+      bucketId: request.bucketId,
+      prefix: request.prefix,
+      after: request.after,
+      bounds: request.bounds,
+      limit: request.limit,
+      bytesMax: request.bytesMax,
+      withValues: request.withValues,
+      isValueless: request.isValueless,
+      liveAtMs: request.liveAtMs,
       thread,
       requestId: frame.id,
       softDeadlineMs: nowMs + leftMs / 4,
-      wholePartitions: sole?.wholePartitions === true,
-      isMerged: sole === undefined,
+      wholePartitions: request.sole?.wholePartitions === true,
+      isMerged: request.sole === undefined,
       fetched: undefined,
       found: nothingFound,
       skipped: 0,

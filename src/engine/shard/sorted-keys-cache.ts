@@ -11,14 +11,15 @@
  * memory. Lists visit partitions in a cycle, so evicting for small partitions would always drop the
  * orders that are needed next.
  *
- * The filter of prefixes (prefix-filter.ts) is kept up to date in the same way. It may take half of
- * the memory, and the orders get the rest.
+ * The filters of prefixes (prefix-filters.ts) are kept up to date in the same way. The orders get the
+ * memory that they leave.
  */
+import { Limits } from '../../config.ts'
 import type { Arena } from '../storage/memory/arena.ts'
 import type { HashIndex } from '../storage/memory/hash-index.ts'
 import { orderBytesOf, SortedKeys } from '../storage/memory/sorted-keys.ts'
 import { type BucketRange, startOf } from './key-range.ts'
-import { PrefixFilter } from './prefix-filter.ts'
+import { PrefixFilters } from './prefix-filters.ts'
 
 /** A key order or prefix filter that no list has used for this long is dropped. */
 export const listOrderIdleMs = 60_000
@@ -43,32 +44,33 @@ function covers(order: SortedKeys, range: BucketRange): boolean {
 }
 
 export class SortedKeysCache {
+  readonly filters: PrefixFilters
   readonly #arena: Arena
   readonly #index: HashIndex
   readonly #budgetBytes: number
-  /** Finished orders by partition, least recently used first. */
-  readonly #made = new Map<number, Directed & { usedMs: number }>()
+  /** Finished orders by partition, and when a list has last used each. */
+  readonly #made = new Map<number, Directed>()
+  readonly #usedMs = new Float64Array(Limits.partitions)
   /** Orders that lists wait for. The first one is under construction. */
   readonly #wanted: Build[] = []
   /** Memory of the orders. */
   #bytes = 0
-  #filter: PrefixFilter | undefined
-  #filterUsedMs = 0
 
   constructor(arena: Arena, index: HashIndex, budgetBytes: number) {
     this.#arena = arena
     this.#index = index
     this.#budgetBytes = budgetBytes
+    this.filters = new PrefixFilters(arena, index, budgetBytes, (nowMs) => this.forget(nowMs))
   }
 
-  /** Memory of all orders and the filter, in bytes. New keys count from the next `forget` on. */
+  /** Memory of all orders and filters, in bytes. New keys count from the next `forget` on. */
   get bytes(): number {
-    return this.#bytes + (this.#filter?.bytes ?? 0)
+    return this.#bytes + this.filters.bytes
   }
 
   /** Maximum memory of the orders. */
   get #bytesMax(): number {
-    return this.#budgetBytes - (this.#filter?.bytes ?? 0)
+    return this.#budgetBytes - this.filters.bytes
   }
 
   /** Whether a list waits for an order. */
@@ -85,9 +87,7 @@ export class SortedKeysCache {
   find(partition: number, range: BucketRange, nowMs: number): SortedKeys | undefined {
     const made = this.#made.get(partition)
     if (made === undefined || !covers(made.order, range)) return undefined
-    this.#made.delete(partition)
-    this.#made.set(partition, made)
-    made.usedMs = nowMs
+    this.#usedMs[partition] = nowMs
     return made.order
   }
 
@@ -100,22 +100,11 @@ export class SortedKeysCache {
     if (entries <= tinyEntriesMax || this.#bytes + orderBytesOf(entries) > this.#bytesMax) return undefined
     const order = new SortedKeys(this.#arena, this.#index, partition, undefined)
     order.fillAtOnce()
-    this.#made.delete(partition)
-    this.#made.set(partition, { order, isReverse: false, usedMs: nowMs })
+    this.#made.set(partition, { order, isReverse: false })
+    this.#usedMs[partition] = nowMs
     this.#bytes += order.bytes
     this.#watch()
     return order
-  }
-
-  /** Returns the filter of prefixes. Replaces a full one. */
-  prefixFilter(nowMs: number): PrefixFilter {
-    this.#filterUsedMs = nowMs
-    if (this.#filter !== undefined && !this.#filter.isFull) return this.#filter
-    const filter = new PrefixFilter(this.#arena, this.#index, this.#budgetBytes / 2)
-    this.#filter = filter
-    // The new filter may leave less memory for the orders, and must learn of new keys from now on.
-    this.forget(nowMs)
-    return filter
   }
 
   /** Creates an order that `find` did not return. Calls `done` when it is finished. */
@@ -148,21 +137,22 @@ export class SortedKeysCache {
     this.#keepWithin(making)
     if (!order.isBuilt) return
     this.#wanted.shift()
-    this.#made.set(order.partition, { order, isReverse, usedMs: nowMs })
+    this.#made.set(order.partition, { order, isReverse })
+    this.#usedMs[order.partition] = nowMs
     for (const done of waiting) done()
   }
 
   /**
-   * Drops the orders and the filter that no list has used for a while, because each new key must
+   * Drops the orders and the filters that no list has used for a while, because each new key must
    * update them. Also drops orders that no longer fit.
    */
   forget(nowMs: number): void {
-    if (this.#made.size === 0 && this.#filter === undefined) return
-    if (nowMs - this.#filterUsedMs > listOrderIdleMs) this.#filter = undefined
+    if (this.#made.size === 0 && this.filters.isEmpty) return
+    this.filters.dropUnusedSince(nowMs - listOrderIdleMs)
     let last: Directed | undefined
-    for (const made of this.#made.values()) {
-      if (nowMs - made.usedMs > listOrderIdleMs) this.#made.delete(made.order.partition)
-      else last = made
+    for (const [partition, made] of this.#made) {
+      if (nowMs - this.#usedMs[partition]! > listOrderIdleMs) this.#made.delete(partition)
+      else if (last === undefined || this.#usedMs[partition]! >= this.#usedMs[last.order.partition]!) last = made
     }
     if (last === undefined) this.#countBytes()
     else this.#keepWithin(last)
@@ -177,7 +167,9 @@ export class SortedKeysCache {
   /** Frees memory for an order. Truncates the order if nothing else can be dropped. */
   #keepWithin({ order, isReverse }: Directed): void {
     this.#countBytes()
-    for (const [partition, other] of this.#made) {
+    if (this.#bytes <= this.#bytesMax) return
+    const oldestFirst = [...this.#made].sort(([a], [b]) => this.#usedMs[a]! - this.#usedMs[b]!)
+    for (const [partition, other] of oldestFirst) {
       if (this.#bytes <= this.#bytesMax) return
       if (other.order === order) continue
       this.#made.delete(partition)
@@ -191,16 +183,16 @@ export class SortedKeysCache {
   }
 
   /**
-   * Makes the hash table report new keys, but only while an order or the filter needs them, because
+   * Makes the hash table report new keys, but only while an order or a filter needs them, because
    * the call slows down writes.
    */
   #watch(): void {
-    const isIdle = this.#made.size === 0 && this.#wanted.length === 0 && this.#filter === undefined
+    const isIdle = this.#made.size === 0 && this.#wanted.length === 0 && this.filters.isEmpty
     this.#index.added = isIdle ? undefined : this.#added
   }
 
   readonly #added = (partition: number, hash: number, address: number): void => {
-    this.#filter?.add(partition, address)
+    this.filters.add(partition, address)
     this.#made.get(partition)?.order.add(address, hash)
     const making = this.#wanted[0]?.order
     if (making?.partition === partition) making.add(address, hash)

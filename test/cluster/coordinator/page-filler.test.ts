@@ -33,7 +33,7 @@ function take(responses: ReplicaPage[], options: Partial<OpenPage> = {}) {
   const read: ReplicaSetRead = {
     ...{ partition: 0, nodes, epoch: 1, wanted: groups, groups, level: quorumLevel, health: new ReplicaHealth() },
     ...{ asked: all, waiting: 0, acks: all },
-    responses: responses.map((page, at) => ({ node: nodes[at]!, pages: [page] })),
+    responses: responses.map((page, at) => ({ node: nodes[at]!, first: 0, pages: [page] })),
   }
   const page: OpenPage = {
     scope: { bucketId: 1, prefix: noBytes, values: false },

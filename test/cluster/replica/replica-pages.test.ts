@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
-  entriesOf,
   mergePages,
   type PageRange,
   type ReplicaPage,
@@ -13,6 +12,7 @@ import { partitionOfKey } from '../../../src/model/slots.ts'
 import { toBytes } from '../../support/bytes.ts'
 import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
+import { entriesOf } from './page-entries.ts'
 
 const none = new Uint8Array(0)
 /** Most keys of these tests are in one partition. */
@@ -186,7 +186,7 @@ test('readPages() never throws on damaged bytes', () => {
   )
 })
 
-test('entriesOf() copies a key that has a set, so that the key does not keep the response in memory', () => {
+test('mergePages() copies a key that has a set, so that the key does not keep the response in memory', () => {
   const entries = entryBytes(keyOf(1), new Uint8Array(1000))
   const { key } = entriesOf({ entries, end: undefined, isDurable: true })[0]!
   assert.equal(key.buffer.byteLength, keyOf(1).length)

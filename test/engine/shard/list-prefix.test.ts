@@ -3,12 +3,13 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import type { StoredPage } from '../../../src/cluster/replica/local-lists.ts'
-import { entriesOf, readPages } from '../../../src/cluster/replica/replica-pages.ts'
+import { readPages } from '../../../src/cluster/replica/replica-pages.ts'
 import { Limits } from '../../../src/config.ts'
 import { listOrdersShare } from '../../../src/engine/shard/lists.ts'
 import { listOrderIdleMs } from '../../../src/engine/shard/sorted-keys-cache.ts'
 import type { DataOperationResult } from '../../../src/model/requests.ts'
 import { partitionOfKey } from '../../../src/model/slots.ts'
+import { entriesOf } from '../../cluster/replica/page-entries.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { textOf, toBytes } from '../../support/bytes.ts'
@@ -31,7 +32,9 @@ test('A list by prefix seeks in the memory of each partition, and follows new an
   const fixture = new ListFixture({ seed: 1, segments: 48, hasTables: false })
   const names = namesOf(256 * partitions)
   fixture.put(names)
-  assert.deepEqual(fixture.list('00001', 100).sort(), names.slice(10, 20))
+  // A list that matches every partition builds their key orders. The next two make and fill a filter.
+  assert.equal(fixture.list('0000', 1000).length, 100)
+  for (let left = 2; left > 0; left--) assert.deepEqual(fixture.list('00001', 100).sort(), names.slice(10, 20))
   const { index } = fixture.store
   const [visitChunk, visitHash] = [index.visitChunk.bind(index), index.visitHash.bind(index)]
   let [passes, lookups] = [0, 0]
@@ -50,6 +53,20 @@ test('A list by prefix seeks in the memory of each partition, and follows new an
   assert.deepEqual(fixture.list('00500', 100).sort(), [fresh, ...names.slice(5000, 5010).toSpliced(3, 1)])
   assert.equal(passes, 0)
   assert.ok(lookups < 2 * partitions, `${lookups} lookups`)
+})
+
+test('A short list in a tag looks up only the keys of its page, in both directions', (t) => {
+  const fixture = new ListFixture({ seed: 8, segments: 48, hasTables: false })
+  const names = Array.from({ length: 700 }, (_, index) => `{one}${1000 + index}`)
+  fixture.put(names)
+  fixture.list('{one}', 1000)
+  for (const reverse of [false, true]) {
+    const lookups = t.mock.method(fixture.store.index, 'visitHash')
+    const { keys } = fixture.page('{one}', 10, undefined, undefined, { reverse })
+    assert.deepEqual(keys, (reverse ? names.toReversed() : names).slice(0, 10))
+    assert.ok(lookups.mock.callCount() < 20, `${lookups.mock.callCount()} lookups`)
+    t.mock.restoreAll()
+  }
 })
 
 test('The key orders of lists by prefix stay within their memory, and are dropped when unused', () => {

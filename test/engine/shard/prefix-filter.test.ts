@@ -8,6 +8,7 @@ import { KeyLister } from '../../../src/engine/shard/key-lister.ts'
 import { listOrdersShare } from '../../../src/engine/shard/lists.ts'
 import { PrefixFilter } from '../../../src/engine/shard/prefix-filter.ts'
 import { listOrderIdleMs, passEntriesMax } from '../../../src/engine/shard/sorted-keys-cache.ts'
+import { SortedKeys } from '../../../src/engine/storage/memory/sorted-keys.ts'
 import { EntryReader, writeEntry } from '../../../src/engine/storage/page-entries.ts'
 import { encodeSet } from '../../../src/engine/storage/portable-record.ts'
 import { partitionOfKey } from '../../../src/model/slots.ts'
@@ -80,6 +81,43 @@ test('A list by a delimited prefix searches only the partitions that may have a 
     assert.ok(searches < 10, `${searches} searches for ${name}`)
   }
   assert.equal(fixture.page('user:none:', 100, undefined).iterations, 1)
+})
+
+test('Lists by a prefix without a delimiter get a filter of its length, which follows new keys (slow)', (t) => {
+  const fixture = new ListFixture({ seed: 5, segments: 48, hasTables: false })
+  const [fresh, ...names] = cartsOf(10_000, 12_000).filter(isEarly)
+  fixture.put(names)
+  const partitionsRead = (prefix: string): number => {
+    const seeks = t.mock.method(SortedKeys.prototype, 'leafOf')
+    const { keys, searches } = counted(t, fixture, prefix)
+    assert.deepEqual(keys.toSorted(), [fresh!, ...names].filter((name) => name.startsWith(prefix)).sort())
+    return searches + seeks.mock.callCount()
+  }
+  fixture.list('user:1999', 100)
+  fixture.list('user:1998', 100)
+  fixture.put([fresh!])
+  for (const prefix of [fresh!.slice(0, 9), 'user:1500', 'user:2100', 'user:15001', 'user:9999']) {
+    const count = partitionsRead(prefix)
+    assert.ok(count < 25, `${count} searches for ${prefix}`)
+  }
+})
+
+test('A shard keeps filters for at most three lengths, and for none that most partitions match (slow)', (t) => {
+  const fixture = new ListFixture({ seed: 6, segments: 48, hasTables: false })
+  const names = Array.from({ length: 8000 }, (_, index) => `customer${index}`).filter(isEarly)
+  fixture.put(names.slice(3))
+  const filtersAfter = (prefixes: readonly string[], fresh: string): number => {
+    for (const prefix of prefixes) fixture.list(prefix, 1000)
+    const adds = t.mock.method(PrefixFilter.prototype, 'add')
+    fixture.put([fresh])
+    t.mock.restoreAll()
+    return adds.mock.callCount()
+  }
+  assert.equal(filtersAfter(['c', 'cust'], names[0]!), 0)
+  assert.equal(filtersAfter(['customer7777', 'customer777', 'customer77', 'xx', 'x'], names[1]!), 3)
+  fixture.fixture.options.clock.advance(listOrderIdleMs + 1)
+  fixture.fixture.tick()
+  assert.equal(filtersAfter(['x'], names[2]!), 1)
 })
 
 test('A list replaces the filter of prefixes when it is full (slow)', (t) => {

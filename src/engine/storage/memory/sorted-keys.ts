@@ -27,6 +27,17 @@ import type { HashIndex } from './hash-index.ts'
 /** The position of a key. Keys are ordered by bucket number first, as in tables. */
 export type KeyPosition = { readonly bucketId: number; readonly key: Uint8Array }
 
+/** The keys in [low, high) of a bucket. Without `high`, the range ends with the bucket. */
+export type SortedRange = {
+  readonly bucketId: number
+  readonly low: Uint8Array
+  readonly high: Uint8Array | undefined
+  readonly isReverse: boolean
+}
+
+/** Receives the address of a record, and returns whether it needs no further ones. */
+export type RecordVisitor = (address: number) => boolean
+
 type Leaf = {
   /** The greatest key that belongs to this leaf. Undefined: every key after the previous leaf does. */
   readonly last: KeyPosition | undefined
@@ -209,31 +220,70 @@ export class SortedKeys {
     return this.#leaves[leaf]!.last
   }
 
+  /** Returns false if one seek proves that memory has no record of a range. */
+  mayHaveKeys(range: SortedRange): boolean {
+    const { bucketId, low, high } = range
+    if (high === undefined || !this.includes(bucketId, low)) return true
+    const position = this.leafOf(bucketId, low, 0, low.length)
+    if (position === this.#leaves.length) return true
+    const { last } = this.#leaves[position]!
+    if (last !== undefined && compareTo(last, bucketId, high, 0, high.length) < 0) return true
+    return this.visitLeaf(position, range, stopAtFirst)
+  }
+
   /**
-   * Returns the addresses of a leaf's records in a bucket, in key order. Their keys are in [low,
-   * high). Without `high`, the range ends with the bucket.
+   * Visits the records of a leaf that are in a range, in the direction of that range. Returns
+   * whether the visitor has stopped the search.
    */
-  recordsOf(position: number, bucketId: number, low: Uint8Array, high: Uint8Array | undefined): number[] {
+  visitLeaf(position: number, range: SortedRange, visit: RecordVisitor): boolean {
     const leaf = this.#leaves[position]!
-    const endBucket = high === undefined ? bucketId + 1 : bucketId
-    const end = high ?? noBytes
-    if (!this.#placeNewHashes(position)) {
-      const entries = this.#entriesOf(position)
-      this.#assign(leaf, entries)
-      return entries
-        .map(({ address }) => address)
-        .filter((address) => !this.#isBefore(address, bucketId, low) && this.#isBefore(address, endBucket, end))
-    }
-    const found: number[] = []
-    const endHead = headIn(leaf, endBucket, end)
-    for (let entry = this.#seek(position, bucketId, low); entry < leaf.count && leaf.heads[entry]! <= endHead; ) {
+    if (leaf.sorted < leaf.count && !this.#placeNewHashes(position)) return this.#sortAndVisit(position, range, visit)
+    return range.isReverse ? this.#visitDown(position, range, visit) : this.#visitUp(position, range, visit)
+  }
+
+  #visitUp(position: number, range: SortedRange, visit: RecordVisitor): boolean {
+    const leaf = this.#leaves[position]!
+    const { heads } = leaf
+    const { bucketId, key } = endOf(range)
+    const endHead = headIn(leaf, bucketId, key)
+    for (
+      let entry = this.#seek(position, range.bucketId, range.low);
+      entry < leaf.count && heads[entry]! <= endHead;
+    ) {
       const address = this.#addressAt(position, entry)
       if (address === 0) continue
-      if (!this.#isBefore(address, endBucket, end)) break
-      found.push(address)
-      entry++
+      // Only a key with the same head as the bound must be compared with it.
+      if (heads[entry++] === endHead && !this.#isBefore(address, bucketId, key)) break
+      if (visit(address)) return true
     }
-    return found
+    return false
+  }
+
+  #visitDown(position: number, range: SortedRange, visit: RecordVisitor): boolean {
+    const leaf = this.#leaves[position]!
+    const { heads } = leaf
+    const { bucketId, low } = range
+    const end = endOf(range)
+    const lowHead = headIn(leaf, bucketId, low)
+    for (let entry = this.#seek(position, end.bucketId, end.key) - 1; entry >= 0 && heads[entry]! >= lowHead; entry--) {
+      const address = this.#addressAt(position, entry)
+      if (address === 0) continue
+      if (heads[entry] === lowHead && this.#isBefore(address, bucketId, low)) break
+      if (visit(address)) return true
+    }
+    return false
+  }
+
+  /** Replaces `visitLeaf` for a leaf whose hashes are out of order, or not distinct. */
+  #sortAndVisit(position: number, range: SortedRange, visit: RecordVisitor): boolean {
+    const entries = this.#entriesOf(position)
+    this.#assign(this.#leaves[position]!, entries)
+    const { bucketId, key } = endOf(range)
+    for (const { address } of range.isReverse ? entries.reverse() : entries) {
+      const isInRange = this.#isBefore(address, bucketId, key) && !this.#isBefore(address, range.bucketId, range.low)
+      if (isInRange && visit(address)) return true
+    }
+    return false
   }
 
   /** Moves the appended hashes of a leaf to their places. Returns false if the leaf needs a sort. */
@@ -406,6 +456,13 @@ export class SortedKeys {
   }
 }
 
+const stopAtFirst: RecordVisitor = () => true
+
+/** Returns the first position after a range. */
+function endOf({ bucketId, high }: SortedRange): KeyPosition {
+  return high === undefined ? { bucketId: bucketId + 1, key: noBytes } : { bucketId, key: high }
+}
+
 function leafUpTo(last: KeyPosition | undefined, capacity: number): Leaf {
   const [hashes, heads] = [new Int32Array(capacity), new Uint32Array(capacity)]
   return { last, hashes, heads, prefix: { bucketId: 0, key: noBytes }, shared: 0, count: 0, sorted: 0 }
@@ -432,7 +489,7 @@ const scratch = new Int32Array(leafHashesMax)
 function headIn({ prefix, shared }: Leaf, bucketId: number, u8: Uint8Array, start = 0, end = u8.length): number {
   const order = compareShared(prefix, shared, bucketId, u8, start, end)
   if (order !== 0) return order > 0 ? 0 : 0xffff_ffff
-  return Math.floor(headOf(shared, bucketId, u8, start, end) / 2 ** (8 * (headBytes - 4)))
+  return headOf(shared, bucketId, u8, start, end, Uint32Array.BYTES_PER_ELEMENT)
 }
 
 /** Sorts by key. Most comparisons need only the first bytes after the prefix that all keys share. */
@@ -483,9 +540,9 @@ function compareShared(
 }
 
 /** Returns some bytes of a key as a number, from byte `from` on, bucket included. Pads with zeros. */
-function headOf(from: number, bucketId: number, u8: Uint8Array, start: number, end: number): number {
+function headOf(from: number, bucketId: number, u8: Uint8Array, start: number, end: number, bytes = headBytes): number {
   let head = 0
-  for (let at = from; at < from + headBytes; at++) {
+  for (let at = from; at < from + bytes; at++) {
     let byte = 0
     if (at < 4) byte = (bucketId >>> (24 - 8 * at)) & 0xff
     else if (start + at - 4 < end) byte = u8[start + at - 4]!

@@ -94,9 +94,24 @@ function namesIn(keys: Keys, order: SortedKeys, low = '', high?: string): string
   const names: string[] = []
   const end = high === undefined ? undefined : toBytes(high)
   for (const bucketId of [1, 2]) {
+    const range = { bucketId, low: toBytes(low), high: end, isReverse: false }
+    const found: string[] = []
     for (let leaf = 0; leaf < order.leaves; leaf++) {
-      for (const address of order.recordsOf(leaf, bucketId, toBytes(low), end)) names.push(keys.nameAt(address))
+      const visited = (isReverse: boolean, limit = Number.POSITIVE_INFINITY): string[] => {
+        const seen: string[] = []
+        const isStopped = order.visitLeaf(leaf, { ...range, isReverse }, (at) => seen.push(keys.nameAt(at)) >= limit)
+        assert.equal(isStopped, seen.length === limit)
+        return isReverse ? seen.reverse() : seen
+      }
+      // Only the first search of a leaf meets its new and its stale hashes.
+      const isReverseFirst = order.lookups % 2 === 0
+      const [few, all] = [visited(isReverseFirst, 3), visited(isReverseFirst)]
+      assert.deepEqual(few, isReverseFirst ? all.slice(-3) : all.slice(0, 3))
+      assert.deepEqual(visited(!isReverseFirst), all)
+      found.push(...all)
     }
+    assert.ok(found.length === 0 || order.mayHaveKeys(range))
+    names.push(...found)
   }
   return names
 }
