@@ -23,7 +23,7 @@ import { digest } from '../../model/versions/digest.ts'
 import { addsFields, removesValues } from '../../model/versions/merging/edit.ts'
 import { decodeEdits, type EditOperand, encodeOutcomes } from '../../model/versions/merging/edit-codec.ts'
 import { StateEditor } from '../../model/versions/merging/editor.ts'
-import { actorNameOf, encodeState, stateOf } from '../../model/versions/merging/state-codec.ts'
+import { actorNameOf, allFields, encodeBorrowed, stateOf } from '../../model/versions/merging/state-codec.ts'
 import { versionOf } from '../../model/versions/mutation.ts'
 import { decodeMutation } from '../../model/versions/mutation-codec.ts'
 import { noId } from '../../model/versions/stamp.ts'
@@ -86,7 +86,8 @@ export class MergingApplier implements Applier {
     // If this node's clock is behind the horizon, values that expired before the horizon must still
     // count as expired, because other replicas may have purged them.
     const nowMs = Math.max(clockMs, closedMs)
-    const state = stateOf(set, nowMs)
+    const neededFields = writes.reduce((sum, { edit }) => sum + (edit.clears ? allFields : edit.fields.size), 0)
+    const state = stateOf(set, nowMs, neededFields)
     // The edits get stamps above all that the coordinator has read, so that they win against
     // acknowledged writes even if this node's clock is behind.
     const readStampUs = read.versions.reduce((latest, { stamp }) => Math.max(latest, stamp?.timeUs ?? 0), 0)
@@ -120,7 +121,7 @@ export class MergingApplier implements Applier {
     const content = {
       expiresAtMs: editor.hasValue ? state.expiry.atMs : nowMs,
       contentType: mergingContentType,
-      value: encodeState(state, editor.hasValue),
+      value: encodeBorrowed(state, editor.hasValue),
     }
     const next = add({ ...set, versions: [] }, versionOf(content, dot, { timeUs: state.stampUs, id: noId }))
     const bytes = sizeOfRecord(next, frame.keyBytes)

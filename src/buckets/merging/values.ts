@@ -8,16 +8,8 @@ import { SunwiseError } from '../../base/errors.ts'
 import { quote, suggest } from '../../base/suggestion.ts'
 import { BucketLimits, ConnectionLimits } from '../../config.ts'
 import { textOf, toBytes } from '../../model/redis/binary-text.ts'
-import {
-  brackets,
-  type CollectionType,
-  decodeItems,
-  decodeString,
-  encodeString,
-  membersOf,
-} from '../../model/redis/collection-json.ts'
+import { decodeItems, decodeString, encodeString, membersOf } from '../../model/redis/collection-json.ts'
 import { typeOf } from '../../model/redis/values.ts'
-import { WorkMeter } from '../../model/redis/work.ts'
 import { hashContentType, setContentType, withoutIndex } from '../../model/versions/collection-format.ts'
 import { DefaultType } from '../../model/versions/content-types.ts'
 import { amountOf, decodeIncrement, safeSuffix } from '../../model/versions/counter.ts'
@@ -32,13 +24,12 @@ import {
 } from '../../model/versions/merging/edit.ts'
 import { isExpired } from '../../model/versions/merging/expiry.ts'
 import { plainCounterOf, type Siblings, stateOf } from '../../model/versions/merging/state-codec.ts'
-import { type FieldValue, StateView, valueToBytes } from '../../model/versions/merging/view.ts'
+import { StateView, valueToBytes } from '../../model/versions/merging/view.ts'
 import type { Mutation } from '../../model/versions/mutation.ts'
 import { noId } from '../../model/versions/stamp.ts'
 import type { Version } from '../../model/versions/version-set.ts'
+import { jsonOf, unlimited } from './json.ts'
 
-/** The work needs no limit of its own, because the size of a value is limited. */
-const unlimited = (): WorkMeter => new WorkMeter(Number.POSITIVE_INFINITY)
 /** In JSON, one byte can take this many as an escape, and each string has two quotes and a separator. */
 const escapeBytes = 6
 const punctuationBytes = 3
@@ -63,13 +54,12 @@ export function mergedVersions(set: Siblings, nowMs: number, asStrings = false):
   const view = new StateView(state)
   const type = isExpired(state, nowMs) ? undefined : view.type
   if (type === undefined) return []
-  const fields = view.fieldsOf(type)
   if (type !== 'string') {
     const contentType = type === 'hash' ? hashContentType : setContentType
-    return merged(jsonOf(type, fields, asStrings), contentType, state.expiry.atMs, state.stampUs)
+    return merged(jsonOf(state, view, type, asStrings), contentType, state.expiry.atMs, state.stampUs)
   }
   // The type `string` is any plain value or counter. Its state has one field, with an empty name.
-  const [, value] = fields[0]!
+  const [, value] = view.fieldsOf(type)[0]!
   const contentType = typeof value === 'bigint' ? DefaultType.json : value.contentType || DefaultType.bytes
   return merged(valueToBytes(value), contentType, state.expiry.atMs, state.stampUs)
 }
@@ -78,21 +68,6 @@ type MergedVersion = Pick<Version, 'value' | 'contentType' | 'expiresAtMs' | 'st
 
 function merged(value: Uint8Array, contentType: string, expiresAtMs: number, timeUs: number): MergedVersion[] {
   return [{ value, contentType, expiresAtMs, stamp: { timeUs, id: noId }, tombstone: false }]
-}
-
-function jsonOf(
-  type: CollectionType,
-  fields: readonly (readonly [string, FieldValue])[],
-  asStrings: boolean,
-): Uint8Array {
-  const work = unlimited()
-  const entries = fields.map(([name, value]) => {
-    if (type === 'set') return encodeString(name, work)
-    const text = typeof value === 'bigint' ? String(value) : textOf(value.value)
-    const isJson = !asStrings && (typeof value === 'bigint' || value.isJson)
-    return `${encodeString(name, work)}:${isJson ? text : encodeString(text, work)}`
-  })
-  return toBytes(`${brackets[type][0]}${entries.join(',')}${brackets[type][1]}`)
 }
 
 /** Returns the JSON of the totals of an edit's increments, by field. */

@@ -20,7 +20,7 @@ import { expireAll, isExpired, lastExpiryOf, removeExpiredBefore } from './expir
 import { assertState } from './invariants.ts'
 import { hasAllOf, removeObserved } from './observed.ts'
 import { forgetWritesBefore } from './recent-writes.ts'
-import { growsTooLarge, hasWrongType, overflows, sizeOfField } from './refusals.ts'
+import { growsTooLarge, hasWrongType, overflows, sizeOfField, sizeOfPacked } from './refusals.ts'
 import {
   addTallies,
   type EditDot,
@@ -35,8 +35,9 @@ import {
   setField,
   type Tally,
   typeOfField,
+  unpackedOf,
 } from './state.ts'
-import { decodeState, encodeState } from './state-codec.ts'
+import { allFields, decodeState, encodeState } from './state-codec.ts'
 import { UnreadIncrements } from './unread-increments.ts'
 import { StateView, totalOf } from './view.ts'
 import { WriteIndex } from './write-index.ts'
@@ -108,15 +109,16 @@ export class StateEditor {
     const view = new StateView(state)
     const { type } = view
     let hasRemoved = false
-    for (const key of state.fields.keys()) {
+    const hidesPacked = (state.fields.packed?.type ?? type) !== type
+    for (const [key] of hidesPacked ? state.fields : unpackedOf(state)) {
       const isHidden = typeOfField(key) !== type && view.valueOf(key) !== undefined
       if (isHidden) removeField(state, key, Number.POSITIVE_INFINITY, nowMs)
       hasRemoved ||= isHidden
     }
     this.#view = hasRemoved ? new StateView(state) : view
     this.#type = type
-    this.#bytes = 0
-    for (const key of state.fields.keys()) this.#bytes += sizeOfField(key, this.#view.valueOf(key))
+    this.#bytes = sizeOfPacked(state.fields.packed)
+    for (const [key] of unpackedOf(state)) this.#bytes += sizeOfField(key, this.#view.valueOf(key))
   }
 
   /** Returns one outcome for each write. */
@@ -209,7 +211,7 @@ export class StateEditor {
   #removeObserved(encoded: Uint8Array, isHolder: boolean, dot: EditDot): EditRefusal | undefined {
     const state = this.#state
     const { horizonMs, nowMs } = this.#options
-    const observed = decodeState(encoded)
+    const observed = decodeState(encoded, allFields)
     // The client has lost its claim, by a delay or a failover. If a part of what it has read is
     // gone, another client may have moved that too, and only one of them may succeed.
     if (observed === undefined || !(isHolder || hasAllOf(state, observed))) return 'CONFLICT'
@@ -379,6 +381,6 @@ function discardSurplus(state: MergingState, nowMs: number): void {
 /** Forgets the subtotals that were wholly removed before the horizon. */
 function forgetSubtotalsBefore(state: MergingState, horizonMs: number): void {
   const isGone = ({ counter, removed }: Subtotal): boolean => removed.upTo >= counter && removed.atMs < horizonMs
-  for (const [key, { items, subtotals }] of state.fields)
+  for (const [key, { items, subtotals }] of unpackedOf(state))
     if (subtotals.some(isGone)) setField(state, key, { items, subtotals: subtotals.filter((each) => !isGone(each)) })
 }

@@ -19,6 +19,7 @@ import {
   type Subtotal,
   setField,
   subtotalOf,
+  unpackedOf,
   watermarkOf,
   wholeOf,
 } from './state.ts'
@@ -30,7 +31,7 @@ export const isExpired = ({ expiry }: MergingState, nowMs: number): boolean => e
 export function lastExpiryOf(state: MergingState, nowMs: number): number {
   if (isExpired(state, nowMs)) return state.expiry.atMs
   let atMs = state.expiredAtMs
-  for (const { items, subtotals } of state.fields.values()) {
+  for (const [, { items, subtotals }] of unpackedOf(state)) {
     for (const { expiredAtMs } of items) atMs = Math.max(atMs, expiredAtMs)
     for (const { expired } of subtotals) atMs = Math.max(atMs, expired?.atMs ?? 0)
   }
@@ -58,7 +59,7 @@ export function expireAll(state: MergingState, atMs: number): void {
 export function removeExpiredBefore(state: MergingState, timeMs: number): void {
   const isOldItem = ({ expiredAtMs }: Item): boolean => expiredAtMs !== 0 && expiredAtMs < timeMs
   const isOldSubtotal = ({ expired }: Subtotal): boolean => expired !== undefined && expired.atMs < timeMs
-  for (const [key, { items, subtotals }] of state.fields) {
+  for (const [key, { items, subtotals }] of unpackedOf(state)) {
     if (!items.some(isOldItem) && !subtotals.some(isOldSubtotal)) continue
     setField(state, key, {
       items: items.filter((item) => !isOldItem(item)),

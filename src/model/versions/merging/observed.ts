@@ -6,12 +6,12 @@
 import { noBytes } from '../../../base/bytes.ts'
 import { alignDuplicateItems } from './recent-writes.ts'
 import { compareEditDots, emptyField, hasSeen, type MergingState, setField, subtotalOf } from './state.ts'
-import { decodeState, encodeState } from './state-codec.ts'
+import { allFields, decodeState, encodeState } from './state-codec.ts'
 import type { UnreadIncrements } from './unread-increments.ts'
 
 /** Returns an encoded state without the bytes of its values, which a removal does not need. */
 export function withoutValues(encoded: Uint8Array): Uint8Array {
-  const state = decodeState(encoded)!
+  const state = decodeState(encoded, allFields)!
   for (const [key, { items, subtotals }] of state.fields)
     state.fields.set(key, { items: items.map((item) => ({ ...item, value: noBytes })), subtotals })
   return encodeState(state, true)

@@ -1,7 +1,7 @@
 /** The rules by which a replica refuses an edit for its type, its totals or its size (editor.ts). */
 import { BucketLimits } from '../../../config.ts'
 import type { Edit, FieldEdit } from './edit.ts'
-import type { MergingType } from './state.ts'
+import type { MergingType, PackedSummary } from './state.ts'
 
 /** Totals stay below this, so that the sum of all sites still fits into 64 bits. */
 const totalMax = 2n ** 59n
@@ -17,6 +17,10 @@ export function sizeOfField(key: string, value: Pick<FieldEdit, 'value'> | bigin
   // The first character of `key` is the type, and not a part of the name.
   return fieldBytes + key.length - 1 + (typeof value === 'bigint' ? 0 : value.value!.length)
 }
+
+/** Returns the sum of `sizeOfField` for the packed fields of a state. */
+export const sizeOfPacked = (packed: PackedSummary | undefined): number =>
+  packed === undefined ? 0 : fieldBytes * packed.count + packed.textBytes
 
 /**
  * Whether an edit does not fit a key of `keyType`, which is undefined if the key has no value. A

@@ -24,43 +24,31 @@ import { pooledCopyOf } from '../../../base/memory/byte-pool.ts'
 import { BucketLimits } from '../../../config.ts'
 import { mergingContentType } from '../content-types.ts'
 import type { Version } from '../version-set.ts'
+import { FieldReader, FieldWriter } from './field-codec.ts'
 import { joinStates } from './join.ts'
+import { PackedFields } from './packed-fields.ts'
 import {
   type Duplicate,
   type EditDot,
   emptyState,
   fieldKeyOf,
-  type Item,
   isAllRemoved,
   type MergingState,
-  mergingTypes,
   type RecentWrite,
-  type Subtotal,
-  type Tally,
-  type Watermark,
 } from './state.ts'
-import { VarintReader, VarintWriter } from './varint.ts'
 
 const version = 5
 const Flag = { isEmpty: 1, hasTooManyWrites: 2, isRevivable: 4 } as const
 const counterKey = fieldKeyOf('string', '')
-const writerBytesKept = 64 * 1024
-const writer = new VarintWriter()
+/** A caller that needs a larger share of the fields is faster if none stays packed. */
+const neededShareMax = 1 / 3
+export const allFields = Number.POSITIVE_INFINITY
+const writerBytesKept = 2 * BucketLimits.mergingValueBytesMax
+const writer = new FieldWriter()
 
 /** Returns an actor's id as states name it. */
 export const actorNameOf = (low: number, high: number): string =>
   String.fromCharCode(low & 0xffff, low >>> 16, high & 0xffff, high >>> 16)
-
-function writeTally({ count, sum }: Tally): void {
-  writer.uint(count)
-  writer.int(sum)
-}
-
-function writeWatermark(watermark: Watermark, counter: number): void {
-  writer.uint(counter - watermark.upTo)
-  writeTally(watermark)
-  writer.uint(watermark.atMs)
-}
 
 /**
  * Whether the state at `start` has no value, but hides some that a join can revive (expiry.ts).
@@ -71,13 +59,15 @@ export function isRevivable(u8: Uint8Array, start: number): boolean {
 }
 
 /** Returns pooled memory. */
-export function encodeState(state: MergingState, hasValue: boolean): Uint8Array {
+export const encodeState = (state: MergingState, hasValue: boolean): Uint8Array =>
+  pooledCopyOf(encodeBorrowed(state, hasValue))
+
+/** Returns a view that is valid until the next state is encoded. That saves allocating a buffer for a large one. */
+export function encodeBorrowed(state: MergingState, hasValue: boolean): Uint8Array {
   const { vector, fields, recentWrites, expiry, stampUs } = state
-  const actors = [...vector.keys()]
-  const writeDot = ({ actor, counter }: EditDot): void => {
-    writer.uint(actors.indexOf(actor))
-    writer.uint(vector.get(actor)! - counter)
-  }
+  const actors: EditDot[] = []
+  for (const [actor, counter] of vector) actors.push({ actor, counter })
+  writer.baseline = { stampUs, actors }
   writer.clear(writerBytesKept)
   writer.u8(version)
   writer.u8(hasValue ? 0 : Flag.isEmpty | (isAllRemoved(state) ? 0 : Flag.isRevivable))
@@ -93,28 +83,10 @@ export function encodeState(state: MergingState, hasValue: boolean): Uint8Array 
     writer.uint(counter)
   }
   writer.uint(state.expiryDots.length)
-  for (const dot of state.expiryDots) writeDot(dot)
+  for (const dot of state.expiryDots) writer.dot(dot)
   writer.uint(fields.size)
-  for (const [key, { items, subtotals }] of fields) {
-    writer.shortText(key)
-    writer.uint(items.length)
-    for (const item of items) {
-      writeDot(item)
-      writer.uint(stampUs - item.stampUs)
-      writer.uint(2 * item.expiredAtMs + Number(item.isJson))
-      writer.shortText(item.contentType)
-      writer.shortBytes(item.value)
-    }
-    writer.uint(subtotals.length)
-    for (const subtotal of subtotals) {
-      const { counter, added, removed, expired } = subtotal
-      writeDot(subtotal)
-      writeTally(added)
-      writeWatermark(removed, counter)
-      writer.u8(Number(expired !== undefined))
-      if (expired !== undefined) writeWatermark(expired, counter)
-    }
-  }
+  if (fields instanceof PackedFields) fields.write(writer)
+  else for (const [key, field] of fields) writer.field(key, field)
   const writesStart = writer.length
   writer.uint(recentWrites.length)
   for (const write of recentWrites) {
@@ -123,30 +95,28 @@ export function encodeState(state: MergingState, hasValue: boolean): Uint8Array 
     writer.uint(write.timeMs)
     writer.uint(write.duplicates.length)
     for (const duplicate of write.duplicates) {
-      writeDot(duplicate)
+      writer.dot(duplicate)
       writer.uint(duplicate.edits)
       writer.uint(duplicate.expiredAtMs)
       writer.uint(duplicate.amounts.length)
       for (const [key, amount] of duplicate.amounts) {
         writer.shortText(key)
-        writeTally(amount)
+        writer.tally(amount)
       }
     }
   }
-  const bytes = pooledCopyOf(writer.written)
+  const bytes = writer.written
   if (bytes.length - writesStart > BucketLimits.hedgedWritesBytesMax) bytes[1]! |= Flag.hasTooManyWrites
   return bytes
 }
 
-class StateReader extends VarintReader {
-  readonly #actors: EditDot[] = []
-  #stampUs = 0
-  /** The actor of the dot that was read last. */
-  #actor = ''
-
-  state(): MergingState {
+class StateReader extends FieldReader {
+  /** See `decodeState`. `bytes` are those of this reader. */
+  state(bytes: Uint8Array, neededFields: number): MergingState {
     const state = emptyState()
-    state.stampUs = this.#stampUs = this.uint()
+    const actors: EditDot[] = []
+    state.stampUs = this.uint()
+    this.baseline = { stampUs: state.stampUs, actors }
     const [atMs, stampUs, bits] = [this.uint(), this.uint(), this.uint()]
     state.expiry = { atMs, stampUs, onlyLengthens: (bits & 1) !== 0, isUnset: (bits & 2) !== 0 }
     state.createdAtMs = this.uint()
@@ -154,18 +124,16 @@ class StateReader extends VarintReader {
     for (let left = this.uint(); left > 0 && !this.failed; left--) {
       const dot = { actor: actorNameOf(this.u32(), this.u32()), counter: this.uint() }
       if (state.vector.has(dot.actor)) this.fail()
-      this.#actors.push(dot)
+      actors.push(dot)
       state.vector.set(dot.actor, dot.counter)
     }
     state.expiryDots = this.list(() => {
-      const counter = this.#dot()
-      return { actor: this.#actor, counter }
+      const counter = this.dot()
+      return { actor: this.actor, counter }
     })
-    for (let left = this.uint(); left > 0 && !this.failed; left--) {
-      const key = this.shortText()
-      if (!(key >= '0' && key < String(mergingTypes.length))) this.fail()
-      state.fields.set(key, { items: this.list(() => this.#item()), subtotals: this.list(() => this.#subtotal()) })
-    }
+    const count = this.uint()
+    if (count > 1 && neededFields < neededShareMax * count) state.fields = PackedFields.read(this, bytes, count)
+    else for (let left = count; left > 0 && !this.failed; left--) state.fields.set(this.key(), this.field())
     state.recentWrites = this.list(() => this.#recentWrite())
     return state
   }
@@ -210,47 +178,6 @@ class StateReader extends VarintReader {
     for (let left = count; left > 0; ) if (this.u8() < 0x80) left--
   }
 
-  /** Reads how much lower a number is than `limit`, and returns the number. */
-  #below(limit: number): number {
-    const number = limit - this.uint()
-    if (number < 0) this.fail()
-    return number
-  }
-
-  /** Reads a dot, and returns its counter. */
-  #dot(): number {
-    const known = this.#actors[this.uint()]
-    this.#actor = known?.actor ?? ''
-    return this.#below(known?.counter ?? -1)
-  }
-
-  #item(): Item {
-    const counter = this.#dot()
-    const stampUs = this.#below(this.#stampUs)
-    const marks = this.uint()
-    const contentType = this.shortText()
-    const value = this.shortBytes()
-    const expiredAtMs = Math.floor(marks / 2)
-    return { actor: this.#actor, counter, stampUs, value, isJson: marks % 2 === 1, contentType, expiredAtMs }
-  }
-
-  #tally(): Tally {
-    return { count: this.uint(), sum: this.int() }
-  }
-
-  #watermark(counter: number): Watermark {
-    const upTo = this.#below(counter)
-    return { count: this.uint(), sum: this.int(), upTo, atMs: this.uint() }
-  }
-
-  #subtotal(): Subtotal {
-    const counter = this.#dot()
-    const added = this.#tally()
-    const removed = this.#watermark(counter)
-    const expired = this.u8() === 0 ? undefined : this.#watermark(counter)
-    return { actor: this.#actor, counter, added, removed, expired }
-  }
-
   #recentWrite(): RecentWrite {
     const write = {
       writer: this.uint(),
@@ -263,19 +190,22 @@ class StateReader extends VarintReader {
   }
 
   #duplicate(): Duplicate {
-    const counter = this.#dot()
+    const counter = this.dot()
     const edits = this.uint()
     const expiredAtMs = this.uint()
-    const amounts = this.list(() => [this.shortText(), this.#tally()] as const)
-    return { actor: this.#actor, counter, edits, amounts, expiredAtMs }
+    const amounts = this.list(() => [this.shortText(), this.tally()] as const)
+    return { actor: this.actor, counter, edits, amounts, expiredAtMs }
   }
 }
 
-/** Returns undefined if the bytes are malformed, and never throws. The values of items are views of `bytes`. */
-export function decodeState(bytes: Uint8Array): MergingState | undefined {
+/**
+ * Returns undefined if the bytes are malformed, and never throws. The state has views of `bytes`.
+ * `neededFields` is about how many fields the caller will ask for, and affects only the speed.
+ */
+export function decodeState(bytes: Uint8Array, neededFields = 0): MergingState | undefined {
   if (bytes[0] !== version) return undefined
   const reader = new StateReader(bytes, 2)
-  const state = reader.state()
+  const state = reader.state(bytes, neededFields)
   return reader.failed || reader.remaining !== 0 ? undefined : state
 }
 
@@ -292,12 +222,12 @@ export function plainCounterOf(bytes: Uint8Array): PlainCounter | undefined {
 export type Siblings = { readonly versions: readonly Pick<Version, 'tombstone' | 'value'>[] }
 
 /** Returns the join of the states of a key's versions, or undefined if one is malformed. */
-export function stateOf({ versions }: Siblings, nowMs: number): MergingState | undefined {
+export function stateOf({ versions }: Siblings, nowMs: number, neededFields = 0): MergingState | undefined {
   const siblings: MergingState[] = []
   for (const { tombstone, value } of versions) {
     // A tombstone is what a purge has left of a state that nothing depends on any more.
     if (tombstone) continue
-    const state = decodeState(value)
+    const state = decodeState(value, versions.length > 1 ? allFields : neededFields)
     if (state === undefined) return undefined
     siblings.push(state)
   }

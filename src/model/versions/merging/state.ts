@@ -53,6 +53,35 @@ export type Subtotal = EditDot & {
 
 export type Field = { readonly items: readonly Item[]; readonly subtotals: readonly Subtotal[] }
 
+/** What the packed fields of a state have in common, and their sums. */
+export type PackedSummary = {
+  readonly type: MergingType
+  readonly count: number
+  /** The size of their names, and of their values that are not counters. */
+  readonly textBytes: number
+  /** False only if none of them has a subtotal. */
+  readonly hasCounters: boolean
+}
+
+/**
+ * The fields of a state by `fieldKeyOf`, as in a `Map`. Most fields of a stored set or map stay
+ * **packed**: in their stored bytes, until a caller asks for their key or iterates over all fields
+ * (packed-fields.ts).
+ *
+ * A packed field has a value, at most one item, nothing that has expired, and no subtotal that was
+ * wholly removed. So it needs no upkeep, and the loops of each request visit only `unpackedOf`.
+ */
+export type Fields = Pick<
+  Map<string, Field>,
+  'size' | 'get' | 'keys' | 'values' | 'entries' | typeof Symbol.iterator
+> & {
+  set(key: string, field: Field): void
+  delete(key: string): void
+  copy?(): Fields
+  readonly unpacked?: ReadonlyMap<string, Field>
+  readonly packed?: PackedSummary | undefined
+}
+
 /** One application of a write, with its increments by field. */
 export type Duplicate = EditDot & {
   /** How many edits of the write it has applied. The replica has refused the others. */
@@ -86,8 +115,7 @@ export type Expiry = {
 export type MergingState = {
   /** By actor: the state has seen all its writes up to this counter. */
   readonly vector: Map<string, number>
-  /** By `fieldKeyOf`. */
-  readonly fields: Map<string, Field>
+  fields: Fields
   recentWrites: readonly RecentWrite[]
   expiry: Expiry
   /** The latest writes that have set the expiry. If they were concurrent, the one that won is first. */
@@ -144,6 +172,9 @@ export const watermarkOf = ({ expired, removed }: Subtotal): Watermark => expire
 export function wholeOf({ added, counter }: Subtotal, atMs: number): Watermark {
   return { count: added.count, sum: added.sum, upTo: counter, atMs }
 }
+
+/** Returns the fields that are not packed, in any order. */
+export const unpackedOf = ({ fields }: MergingState): Iterable<[string, Field]> => fields.unpacked ?? fields
 
 export function subtotalOf({ fields }: MergingState, key: string, actor: string): Subtotal | undefined {
   return fields.get(key)?.subtotals.find((subtotal) => subtotal.actor === actor)

@@ -32,7 +32,7 @@ export class UnreadIncrements {
   /** The edits of the bundle get the dots after `dot`. May change `read`. */
   constructor(state: MergingState, read: MergingState, dot: EditDot, horizonMs: number) {
     this.#state = state
-    this.#beforeBundle = { ...state, fields: new Map(state.fields) }
+    this.#beforeBundle = { ...state, fields: state.fields.copy?.() ?? new Map(state.fields) }
     this.#read = read
     this.#dot = dot
     // Moves all surplus that the coordinator has read into the watermarks, for `#hasUnreadSurplus`.

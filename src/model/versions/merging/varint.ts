@@ -97,3 +97,76 @@ export class VarintReader extends ByteReader {
     return items
   }
 }
+
+/**
+ * A position in bytes, for loops over thousands of fields. Unlike a reader and a writer, it leaves
+ * the bounds to its caller.
+ */
+export class VarintCursor {
+  readonly bytes: Uint8Array
+  at: number
+
+  constructor(bytes: Uint8Array, at: number) {
+    this.bytes = bytes
+    this.at = at
+  }
+
+  /** Returns more than the highest safe integer if the number is too large, or if the bytes end. */
+  uint(): number {
+    const first = this.bytes[this.at++]!
+    return first < 0x80 ? first : this.#longUint(first)
+  }
+
+  #longUint(first: number): number {
+    const { bytes } = this
+    let value = first & 0x7f
+    let { at } = this
+    let byte = 0x80
+    // Four bytes fit into a small integer, which is faster.
+    for (let shift = 7; byte >= 0x80 && shift < 28 && at < bytes.length; shift += 7) {
+      byte = bytes[at++]!
+      value |= (byte & 0x7f) << shift
+    }
+    for (let scale = 2 ** 28; byte >= 0x80; scale *= 0x80) {
+      if (scale > 2 ** 53 || at >= bytes.length) return 2 ** 53
+      byte = bytes[at++]!
+      value += (byte & 0x7f) * scale
+    }
+    this.at = at
+    return value
+  }
+
+  /** Returns false, and stays, if fewer bytes remain. */
+  skip(bytes: number): boolean {
+    if (bytes > this.bytes.length - this.at) return false
+    this.at += bytes
+    return true
+  }
+
+  /** Passes an `int`. Returns false if it is far beyond 64 bits, or if the bytes end. */
+  skipInt(): boolean {
+    for (let left = 10; left > 0; left--) if (this.bytes[this.at++]! < 0x80) return true
+    return false
+  }
+
+  putUint(value: number): void {
+    if (value < 0x80) this.bytes[this.at++] = value
+    else this.#putLongUint(value)
+  }
+
+  #putLongUint(value: number): void {
+    const { bytes } = this
+    let { at } = this
+    let rest = value
+    for (; rest >= 0x8000_0000; rest = Math.floor(rest / 0x80)) bytes[at++] = (rest & 0x7f) | 0x80
+    let low = rest | 0
+    for (; low >= 0x80; low >>>= 7) bytes[at++] = low | 0x80
+    bytes[at++] = low
+    this.at = at
+  }
+
+  /** Copies a well-formed `uint` or `int`. */
+  copyNumber(source: VarintCursor): void {
+    for (let byte = 0x80; byte >= 0x80; this.bytes[this.at++] = byte) byte = source.bytes[source.at++]!
+  }
+}

@@ -24,6 +24,7 @@ import {
   addTallies,
   compareEditDots,
   emptyField,
+  type Field,
   type Item,
   type MergingState,
   type MergingType,
@@ -31,6 +32,7 @@ import {
   noIncrements,
   type Tally,
   typeOfField,
+  unpackedOf,
   watermarkOf,
 } from './state.ts'
 
@@ -64,26 +66,9 @@ export class StateView {
     this.#surplus = surplusByField(state)
   }
 
-  /**
-   * Returns the value of the field with this key (`fieldKeyOf`), or undefined if it has none. An
-   * item that is not an integer, such as "abc", hides the increments that were concurrent with its
-   * put.
-   */
+  /** Returns the value of the field with this key (`fieldKeyOf`), or undefined if it has none. */
   valueOf(key: string): FieldValue | undefined {
-    const { items, subtotals } = this.#state.fields.get(key) ?? emptyField
-    let item: Item | undefined
-    for (const each of items) if (each.expiredAtMs === 0) item = item === undefined ? each : laterItem(item, each)
-    if (subtotals.length === 0) return item
-    const surplus = this.#surplus.get(key) ?? noIncrements
-    let count = -surplus.count
-    let sum = -surplus.sum
-    for (const subtotal of subtotals) {
-      const gone = watermarkOf(subtotal)
-      count += subtotal.added.count - gone.count
-      sum += subtotal.added.sum - gone.sum
-    }
-    const base = count > 0 ? totalOf(item) : undefined
-    return base === undefined ? item : totalWith(base, sum)
+    return valueOfField(this.#state.fields.get(key) ?? emptyField, this.#surplus.get(key))
   }
 
   /**
@@ -91,23 +76,47 @@ export class StateView {
    * another made it a hash, the state has fields of both. The first in `mergingTypes` then wins.
    */
   get type(): MergingType | undefined {
-    let bestRank = mergingTypes.length
-    for (const key of this.#state.fields.keys()) {
+    const { packed } = this.#state.fields
+    let bestRank = packed === undefined ? mergingTypes.length : mergingTypes.indexOf(packed.type)
+    for (const [key] of unpackedOf(this.#state)) {
       const fieldRank = mergingTypes.indexOf(typeOfField(key))
       if (fieldRank < bestRank && this.valueOf(key) !== undefined) bestRank = fieldRank
     }
     return mergingTypes[bestRank]
   }
 
-  /** Returns the names and values of the fields of a type, sorted by name. */
-  fieldsOf(type: MergingType): [name: string, value: FieldValue][] {
+  /** Returns the names and values of the fields of a type `among` the state's, sorted by name. */
+  fieldsOf(
+    type: MergingType,
+    among: Iterable<[string, Field]> = this.#state.fields,
+  ): [name: string, value: FieldValue][] {
     const fields: [string, FieldValue][] = []
-    for (const key of this.#state.fields.keys()) {
+    for (const [key] of among) {
       const value = typeOfField(key) === type ? this.valueOf(key) : undefined
       if (value !== undefined) fields.push([key.slice(1), value])
     }
     return fields.length === 1 ? fields : fields.sort((a, b) => (a[0] < b[0] ? -1 : 1))
   }
+}
+
+/**
+ * Returns the value of a field, or undefined if it has none. An item that is not an integer, such as
+ * "abc", hides the increments that were concurrent with its put. A field that is still packed after
+ * a view was created has no surplus, because the view unpacks the fields of all duplicates.
+ */
+export function valueOfField({ items, subtotals }: Field, surplus: Tally = noIncrements): FieldValue | undefined {
+  let item: Item | undefined
+  for (const each of items) if (each.expiredAtMs === 0) item = item === undefined ? each : laterItem(item, each)
+  if (subtotals.length === 0) return item
+  let count = -surplus.count
+  let sum = -surplus.sum
+  for (const subtotal of subtotals) {
+    const gone = watermarkOf(subtotal)
+    count += subtotal.added.count - gone.count
+    sum += subtotal.added.sum - gone.sum
+  }
+  const base = count > 0 ? totalOf(item) : undefined
+  return base === undefined ? item : totalWith(base, sum)
 }
 
 /** Sums up the increments that the subtotals include although they are duplicates. */
@@ -123,9 +132,10 @@ function surplusByField(state: MergingState): ReadonlyMap<string, Tally> {
   return surplus ?? noSurplus
 }
 
-/** Whether any field has an increment that is neither removed nor expired. */
-function hasIncrements({ fields }: MergingState): boolean {
-  for (const { subtotals } of fields.values())
+/** Whether a field may have an increment that is neither removed nor expired. */
+function hasIncrements(state: MergingState): boolean {
+  if (state.fields.packed?.hasCounters === true) return true
+  for (const [, { subtotals }] of unpackedOf(state))
     for (const subtotal of subtotals) if (watermarkOf(subtotal).upTo < subtotal.counter) return true
   return false
 }
