@@ -142,7 +142,7 @@ test('Load: SLOWLOG and the metrics have all threads and protocols, no values, a
   assert.doesNotMatch(JSON.stringify(entries) + server.stderr, /my-(value|field|script)/)
   const [id, seconds, micros, , address, facts] = entries.at(-1)!
   assert.ok(Number.isInteger(id) && Math.abs(Number(seconds) - Date.now() / 1000) < 600 && Number(micros) >= 290_000)
-  assert.match(`${address} ${facts}`, /^127\.0\.0\.1:\d+ user=root bucket=strong bytes=\d+ cause=\w+$/)
+  assert.match(`${address} ${facts}`, /^127\.0\.0\.1:\d+ user=root bucket=db0 bytes=\d+ cause=\w+$/)
   const causesOf = (name: string): string => entries.filter((entry) => `${entry[3]}`.startsWith(name)).join()
   assert.match(causesOf('SET'), /cause=disk/)
   assert.match(causesOf('GET'), /cause=queue/)
