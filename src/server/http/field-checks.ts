@@ -44,6 +44,7 @@ export function checkUnknownFields({ unknownName, otherCondition }: RequestField
  * other writes to a merging bucket
  */
 export function checkWriteFields(fields: RequestFields, route: Route): void {
+  if ((fields.ifMatch ?? fields.ifNoneMatch ?? fields.context ?? fields.idempotencyKey) === undefined) return
   for (const [name, value, member] of [
     ['If-Match', fields.ifMatch, 'ifMatch'],
     ['If-None-Match', fields.ifNoneMatch, 'ifNoneMatch'],

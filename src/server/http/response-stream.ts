@@ -8,29 +8,38 @@
  * connection in the middle of the response, so that the client does not mistake it for a complete
  * one.
  */
+import type { Writable } from 'node:stream'
 import { freeBuffer } from '../../os/free-memory.ts'
-import type { NodeHttpRequest } from './requests/node-request.ts'
+import { trackBuffer } from '../../os/response-buffers.ts'
+import type { HttpRequest } from './requests/http-request.ts'
+import { JsonBytes } from './responses/json-bytes.ts'
 
-const partCharacters = 64 * 1024
+const partBytes = 64 * 1024
 
 /** One streamed response. It writes nothing while the client does not read. */
 export class ResponseStream {
-  readonly #request: NodeHttpRequest
+  readonly #request: HttpRequest
   readonly #status: number
   readonly #headers: string[]
-  #pending = ''
-  /** Whether the client may have received a part of the response. */
-  started = false
+  /** The text that was not sent yet. A caller may append to it, and must then call `write`. */
+  readonly pending = new JsonBytes()
+  /** Receives the parts, once the head was sent. */
+  #body: Writable | undefined = undefined
   #over = false
   #bytesOut = 0
 
   /** The stream takes ownership of `headers`. */
-  constructor(request: NodeHttpRequest, status: number, headers: string[]) {
+  constructor(request: HttpRequest, status: number, headers: string[]) {
     this.#request = request
     this.#status = status
     this.#headers = headers
     // Ends the request when the client disconnects, even if nothing is written any more.
     request.onDisconnect(() => this.#finish())
+  }
+
+  /** Whether the client may have received a part of the response. */
+  get started(): boolean {
+    return this.#body !== undefined
   }
 
   /** Whether the client disconnected or the response has ended. Nothing more may be written. */
@@ -44,8 +53,8 @@ export class ResponseStream {
 
   /** Adds text. Returns false after sending a part. The caller then continues after `whenReady`. */
   write(text: string): boolean {
-    this.#pending += text
-    if (this.#pending.length < partCharacters) return true
+    this.pending.text(text)
+    if (this.pending.length < partBytes) return true
     this.flush()
     return false
   }
@@ -66,21 +75,17 @@ export class ResponseStream {
 
   /** Sends the collected text. */
   flush(): void {
-    if (this.over || this.#pending.length === 0) return
-    if (!this.started) {
-      if (!this.#request.begin(this.#headers)) return
-      this.started = true
-      this.#request.response.writeHead(this.#status, this.#headers)
-    }
-    const part = Buffer.from(this.#pending)
-    this.#pending = ''
+    if (this.over || this.pending.length === 0) return
+    this.#body ??= this.#request.respondInParts(this.#status, this.#headers)
+    if (this.#body === undefined) return
+    const part = this.pending.take()
     this.#bytesOut += part.length
-    this.#request.response.write(part, () => freeBuffer(part))
+    this.#body.write(part, () => freeBuffer(part))
   }
 
   /** Calls `resume` when the connection can take more data. Never calls it after a disconnect. */
   whenReady(resume: () => void): void {
-    const { response, httpContext, connection } = this.#request
+    const { httpContext, connection } = this.#request
     const guarded = (): void => {
       if (this.over) return
       try {
@@ -90,7 +95,7 @@ export class ResponseStream {
       }
     }
     const defer = (): void => httpContext.scheduler.defer(connection, guarded)
-    if (this.started && response.writableNeedDrain) response.once('drain', defer)
+    if (this.#body?.writableNeedDrain === true) this.#body.once('drain', defer)
     else defer()
   }
 
@@ -99,22 +104,22 @@ export class ResponseStream {
     if (this.#over) return
     if (!this.started) {
       this.#over = true
-      this.#request.respond(this.#status, this.#headers, Buffer.from(this.#pending))
+      this.#request.respond(this.#status, this.#headers, trackBuffer(this.pending.take()))
       return
     }
     this.flush()
-    if (!this.#request.gone) this.#request.response.end()
+    if (!this.#request.gone) this.#body!.end()
     this.#finish()
   }
 
   /** Sends `lastText` and closes the connection in the middle of the response. Only allowed after `started`. */
   abort(lastText: string): void {
     if (this.over) return
-    this.#pending += lastText
+    this.pending.text(lastText)
     this.flush()
-    const { response } = this.#request
+    const body = this.#body!
     // The callback of this last write runs when everything before it was sent.
-    response.write('\n', () => response.destroy())
+    body.write('\n', () => body.destroy())
     this.#finish()
   }
 

@@ -229,7 +229,7 @@ export class Harness {
     this.#callsStarted++
     const response = await this.#call(method, path, options).finally(() => this.#callsEnded++)
     const wasAlone = this.#callsStarted === ended + 1
-    const isForKey = /^(GET|PUT|DELETE) \/v1\/kv\/[^/?]+\//.test(`${method} ${path}`)
+    const isForKey = /^((GET|PUT|DELETE) \/v1\/kv\/[^/?]+\/|POST \/v1\/(batch|transaction)\/)/.test(`${method} ${path}`)
     const isPlain = (options.body?.length ?? 0) <= 8192 && options.headers?.['Transfer-Encoding'] === undefined
     const hasRun = response.status < 400 || /"code":"(NOT_FOUND|PRECONDITION_FAILED)"/.test(String(response.body))
     if (wasAlone && isForKey && isPlain && hasRun)

@@ -14,20 +14,6 @@ export function encodeBase64Url(bytes: Uint8Array): string {
   return bufferOf(bytes).toString('base64url')
 }
 
-/**
- * Node allocates strings of about a megabyte or more outside the heap, where V8 frees them late.
- * Large values are therefore encoded in chunks, whose size is a multiple of 3 to avoid padding.
- */
-const chunkBytes = 3 * 2 ** 17
-
-/** Encodes bytes as padded base64. */
-export function encodeBase64(bytes: Uint8Array): string {
-  const buffer = bufferOf(bytes)
-  let text = ''
-  for (let at = 0; at < buffer.length; at += chunkBytes) text += buffer.toString('base64', at, at + chunkBytes)
-  return text
-}
-
 /** Decodes canonical base64url without padding into new memory. Returns undefined for other text. */
 export function decodeBase64Url(text: string): Buffer | undefined {
   const bytes = Buffer.from(text, 'base64url')

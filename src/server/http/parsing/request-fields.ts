@@ -68,6 +68,13 @@ export class RequestFields {
     }
   }
 
+  /** Returns a copy with another Content-Length. */
+  withLength(contentLength: string): RequestFields {
+    const copy = Object.assign(new RequestFields([]), this)
+    copy.contentLength = contentLength
+    return copy
+  }
+
   /** Returns false if the server does not use the field. */
   #take(name: string, value: string): boolean {
     switch (name) {

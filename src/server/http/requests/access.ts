@@ -1,7 +1,6 @@
 /**
- * Checks the credentials and the role of a request that fastify serves (app.ts), and sends the
- * refusals. The fast path hands a request over to fastify if it cannot accept its credentials at
- * once.
+ * Checks the credentials and the role of a request, and sends the refusals. The fast path hands a
+ * request over to fastify (app.ts) if it cannot accept its credentials at once.
  */
 import { SunwiseError } from '../../../base/errors.ts'
 import { tooManyConnections } from '../../admission.ts'
@@ -9,7 +8,6 @@ import type { Action, Caller } from '../../auth/caller.ts'
 import { challenge } from '../parsing/credentials.ts'
 import { bucketNameOf } from '../parsing/target.ts'
 import type { HttpRequest } from './http-request.ts'
-import type { NodeHttpRequest } from './node-request.ts'
 
 /** Returns the error for a caller that lacks a role in a bucket, or in the whole store. */
 export function forbidden(caller: Caller, action: Action, bucket: string | undefined): SunwiseError {
@@ -34,7 +32,7 @@ export function refuse(request: HttpRequest, thrown: unknown): void {
  * credentials that were accepted before, a call costs only a lookup.
  */
 export function authorize(
-  request: NodeHttpRequest,
+  request: HttpRequest,
   action: Action,
   segment: string | undefined,
   proceed: (caller: Caller) => void,
@@ -77,6 +75,6 @@ export function authorize(
 }
 
 /** Calls `use` with the caller of a request. It requires only `monitor`, which every user has. */
-export function withCaller(request: NodeHttpRequest, use: (caller: Caller) => void): void {
+export function withCaller(request: HttpRequest, use: (caller: Caller) => void): void {
   authorize(request, 'monitor', undefined, use)
 }

@@ -110,8 +110,7 @@ class BulkRun<Result> {
       reads: this.#bulk.operations,
       bytesMax: Limits.responseBytesMax,
       reservedBytes: this.#bytes,
-      // Only batches reserve their values, and fastify serves one request of a connection at a
-      // time.
+      // Only batches reserve their values, and a batch runs alone on its connection.
       isEarly: false,
     })
     let result: Result

@@ -5,6 +5,7 @@
  * connection.
  */
 
+import type { Writable } from 'node:stream'
 import { assert } from '../../../base/assert.ts'
 import { waitMsOf } from '../../../base/collections/wait-queue.ts'
 import { parseTimeoutMs } from '../../../base/duration.ts'
@@ -63,6 +64,8 @@ export type RequestConnection = Connection<PipelinedRequest> & {
   refusedToken: { readonly authorization: string; readonly error: SunwiseError } | undefined
   isClosing(): boolean
   refuse(code: ErrorCode, detail: string, requestId?: string): void
+  /** Sends the output, which ends with the head of a chunked response, and returns the stream for its body. */
+  beginChunks(): Writable
   /** Sends the head of an endless response, and transfers the socket to a `StreamConnection`. */
   beginStream(head: string, source: ResponseSource): StreamConnection
 }
@@ -70,16 +73,25 @@ export type RequestConnection = Connection<PipelinedRequest> & {
 /** The keys of a request, for the counters of the load. */
 export type RequestKeys = Pick<RecordedRequest, 'keyCount' | 'keyAt' | 'readsAt'>
 
-/** Returns the keys of a batch or a transaction. The list may still grow. */
-export function keysOfOperations(
-  operations: readonly { readonly op: string; readonly key: Uint8Array }[],
-): RequestKeys {
-  return {
-    get keyCount() {
-      return operations.length
-    },
-    keyAt: (index) => operations[index]!.key,
-    readsAt: (index) => ['get', 'check', undefined].includes(operations[index]?.op),
+/** The keys of a batch or a transaction. The list may still grow. */
+export class OperationKeys implements RequestKeys {
+  readonly #operations: readonly { readonly op: string; readonly key: Uint8Array }[]
+
+  constructor(operations: readonly { readonly op: string; readonly key: Uint8Array }[]) {
+    this.#operations = operations
+  }
+
+  get keyCount(): number {
+    return this.#operations.length
+  }
+
+  keyAt(index: number): Uint8Array {
+    return this.#operations[index]!.key
+  }
+
+  readsAt(index: number): boolean {
+    const op = this.#operations[index]?.op
+    return op === 'get' || op === 'check' || op === undefined
   }
 }
 
@@ -117,6 +129,9 @@ export abstract class HttpRequest implements RecordedRequest {
   #user: string | undefined
   #bodyBytes = 0
   #responseBytes = 0
+  /** `timeoutMs`, or 0 until it is needed. */
+  #timeoutMs = 0
+  #onDisconnect: (() => void) | undefined
   /** Whether a response was started. */
   begun = false
   /** Whether the request was completed or abandoned. Nothing more may be done for it. */
@@ -137,7 +152,7 @@ export abstract class HttpRequest implements RecordedRequest {
     this.startedAtMs = nowMs
     this.operation = Operation.other
     this.#user = this.bucket = this.keys = this.list = undefined
-    this.waitedMs = 0
+    this.waitedMs = this.#timeoutMs = 0
     this.begun = this.over = false
   }
 
@@ -178,6 +193,24 @@ export abstract class HttpRequest implements RecordedRequest {
   /** Like `respond`, but takes the encoded header lines out of `lines`. */
   abstract respondWithLines(status: number, lines: Output, body: Uint8Array | undefined): void
 
+  /**
+   * Sends the head of a response of unknown length, and returns the stream for its body. Returns
+   * undefined if the client has gone. The caller must `settle` the request when it ends the stream.
+   */
+  abstract respondInParts(status: number, headers: string[]): Writable | undefined
+
+  /** Calls `act` if the connection closes before a response in parts has ended, or at once if it has closed. */
+  onDisconnect(act: () => void): void {
+    if (this.gone) act()
+    else this.#onDisconnect = act
+  }
+
+  /** Called when the connection has closed. */
+  disconnected(): void {
+    this.releaseResponse()
+    this.#onDisconnect?.()
+  }
+
   /** Whether the client has disconnected. */
   get gone(): boolean {
     return this.connection.socket.destroyed
@@ -206,7 +239,8 @@ export abstract class HttpRequest implements RecordedRequest {
   get timeoutMs(): number {
     // On fastify's path the query may not be parsed yet. An invalid timeout, including 0, gets the
     // default here, so that it is later refused as invalid and not now as passed.
-    return parseTimeoutMs(/[?&]timeout=([^&]*)/.exec(this.target)?.[1] ?? '') || Limits.timeoutMsDefault
+    this.#timeoutMs ||= parseTimeoutMs(/[?&]timeout=([^&]*)/.exec(this.target)?.[1] ?? '') || Limits.timeoutMsDefault
+    return this.#timeoutMs
   }
 
   /** What the request's waits have left of its time limit. */
@@ -409,6 +443,7 @@ export abstract class HttpRequest implements RecordedRequest {
 
   #end(): void {
     this.over = true
+    this.#onDisconnect = undefined
     this.connection.bodyMemory.endArrival()
     if (this.#bodyBytes > 0) this.httpContext.admission.bodies.release(this.user, this.#bodyBytes)
     this.#bodyBytes = 0

@@ -4,6 +4,7 @@
  */
 
 import type { IncomingMessage, ServerResponse } from 'node:http'
+import type { Writable } from 'node:stream'
 import { scratchBytesMax } from '../../../base/memory/scratch-bytes.ts'
 import { releaseAfterWrite, retainForWrite } from '../../../os/response-buffers.ts'
 import type { Output } from '../../output.ts'
@@ -30,7 +31,6 @@ export class NodeHttpRequest extends HttpRequest {
   bodyTaken = false
   /** Set while the body is read. Returns whether there is memory for `bytes` more of it. */
   admitsBody: ((bytes: number) => boolean) | undefined
-  #onDisconnect: (() => void) | undefined
 
   constructor(
     httpContext: HttpContext,
@@ -56,7 +56,7 @@ export class NodeHttpRequest extends HttpRequest {
   respond(status: number, headers: string[], body: Uint8Array | undefined): void {
     const bytes = body === undefined ? 0 : body.length
     if (this.#hasLargeUnreadBody()) this.connection.dismiss()
-    if (!this.begin(headers)) return
+    if (!this.#begin(headers)) return
     if (status !== 204 && status !== 304) headers.push('Content-Length', String(bytes))
     const response = this.response
     response.writeHead(status, headers)
@@ -75,6 +75,10 @@ export class NodeHttpRequest extends HttpRequest {
     this.respond(status, takeFields(lines), body && body.length <= scratchBytesMax ? Buffer.from(body) : body)
   }
 
+  respondInParts(status: number, headers: string[]): Writable | undefined {
+    return this.#begin(headers) ? this.response.writeHead(status, headers) : undefined
+  }
+
   /**
    * Responds with status 200 and a body that lasts as long as the connection. The request ends with
    * this call. Returns undefined if the client has gone.
@@ -82,30 +86,18 @@ export class NodeHttpRequest extends HttpRequest {
   stream(headers: string[], source: ResponseSource): StreamConnection | undefined {
     this.connection.dismiss()
     // The body has neither a length nor chunks, so only the close of the connection ends it. After
-    // `dismiss`, `begin` announces that with `Connection: close`.
-    if (!this.begin(headers)) return undefined
+    // `dismiss`, `#begin` announces that with `Connection: close`.
+    if (!this.#begin(headers)) return undefined
     this.settle(200, 0)
     return this.connection.beginStream(`HTTP/1.1 200 OK\r\n${linesOf(headers)}\r\n`, source)
   }
 
   /** Like `mayRespond`, and adds the headers that all responses have. */
-  begin(headers: string[]): boolean {
+  #begin(headers: string[]): boolean {
     if (!this.mayRespond()) return false
     headers.push('Sunwise-Request-Id', this.requestId, ...(this.safe ? readFields : writeFields))
     if (this.connection.isClosing()) headers.push('Connection', 'close')
     return true
-  }
-
-  /** Calls `act` if the connection closes before the request has ended, or at once if it has. */
-  onDisconnect(act: () => void): void {
-    if (this.gone) act()
-    else this.#onDisconnect = act
-  }
-
-  /** Called when the connection has closed. */
-  disconnected(): void {
-    this.releaseResponse()
-    if (!this.over) this.#onDisconnect?.()
   }
 
   /** Returns whether the unread part of the body is too large to discard, or of unknown length. */

@@ -139,11 +139,7 @@ export function readBody(request: NodeHttpRequest, bytesMax: number, tooLarge: E
     // The request may be applied from here on. So a later error of the parser must not tell the
     // client that nothing has changed (handover.ts).
     request.bodyTaken = true
-    try {
-      sink.end()
-    } catch (thrown) {
-      request.crash(thrown)
-    }
+    endBody(request, sink)
   }
   const onGone = (): void => {
     // If the connection fails after the body was read, writing the response detects that.
@@ -156,6 +152,25 @@ export function readBody(request: NodeHttpRequest, bytesMax: number, tooLarge: E
   incoming.on('error', onGone)
   incoming.on('close', onGone)
   request.allowBody()
+}
+
+/** Passes a body that has arrived whole to `sink`. Never throws. */
+export function takeBody(request: HttpRequest, body: Buffer, sink: BodySink): void {
+  try {
+    // This precedes the check for a client that has gone, so that its dropped writes are counted.
+    sink.chunk(body)
+  } catch (thrown) {
+    return thrown instanceof SunwiseError ? sink.fault(thrown) : request.crash(thrown)
+  }
+  request.unlessAbandoned(() => endBody(request, sink))
+}
+
+function endBody(request: HttpRequest, sink: BodySink): void {
+  try {
+    sink.end()
+  } catch (thrown) {
+    request.crash(thrown)
+  }
 }
 
 /** Ignores errors of an abandoned body. */

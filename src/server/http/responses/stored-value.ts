@@ -4,10 +4,20 @@
  * characters, whose escapes would inflate it. Otherwise it is base64 (`value64`).
  */
 import { isUtf8 } from 'node:buffer'
-import { isPlainText } from '../../../base/control-characters.ts'
 import type { ReadResponse, Receipt, ResponseValue, WriteResponse } from '../../../model/requests.ts'
-import { bufferOf, encodeBase64, encodeBase64Url } from '../parsing/base64.ts'
+import { bufferOf, encodeBase64Url } from '../parsing/base64.ts'
 import { isHeaderText } from '../parsing/request-fields.ts'
+import { JsonBytes } from './json-bytes.ts'
+
+const utf8 = new TextEncoder()
+/** The beginnings of frequent members. */
+const openings = {
+  value: utf8.encode('"value":"'),
+  etag: utf8.encode(',"etag":"'),
+  context: utf8.encode(',"context":"'),
+  expiresAtMs: utf8.encode(',"expiresAtMs":'),
+  modifiedAtMs: utf8.encode(',"modifiedAtMs":'),
+}
 
 /** The content type of values that have none. */
 export const octetStream = 'application/octet-stream'
@@ -36,11 +46,6 @@ const inertTypes: ReadonlySet<string> = new Set([
   'image/webp',
 ])
 
-/** The JSON members for small `acks/replicas` pairs, built once for the results of batches. */
-const acksMembers = Array.from({ length: 8 }, (_, acks) =>
-  Array.from({ length: 8 }, (_, replicas) => `,"acks":"${acks}/${replicas}"`),
-)
-
 /** Appends the acknowledgements that a request got. */
 export function pushReceipt(headers: string[], receipt: Receipt): void {
   headers.push('Sunwise-Acks', `${receipt.acks}/${receipt.replicas}`)
@@ -61,18 +66,23 @@ export function pushCompleteReceipt(headers: string[], receipt: Receipt): void {
  */
 export function receiptMembers(receipt: Receipt, isComplete: boolean): string {
   const { acks, replicas, degraded, linearizable } = receipt
-  let text = acksMembers[acks]?.[replicas] ?? `,"acks":"${acks}/${replicas}"`
+  let text = `,"acks":"${acks}/${replicas}"`
   if (linearizable !== undefined) text += `,"linearizable":${linearizable}`
-  if (!degraded && !isComplete) return text
   return `${text}${degraded ? ',"degraded":true' : ''}${isComplete ? `,"receipt":${JSON.stringify(receipt)}` : ''}`
 }
 
-/** Returns a value as JSON member: `"value":"text"` or `"value64":"..."`. */
-function valueMember(value: Uint8Array): string {
-  const text = isUtf8(value) ? bufferOf(value).toString('utf8') : undefined
-  return text !== undefined && isPlainText(text)
-    ? `"value":${JSON.stringify(text)}`
-    : `"value64":"${encodeBase64(value)}"`
+/** Caches the encoded `receiptMembers`, because most responses share a few `Receipt` objects. */
+const encodedReceipts = { short: new WeakMap<Receipt, Uint8Array>(), complete: new WeakMap<Receipt, Uint8Array>() }
+
+/** Appends `receiptMembers`. */
+export function appendReceipt(json: JsonBytes, receipt: Receipt, isComplete: boolean): void {
+  const cache = isComplete ? encodedReceipts.complete : encodedReceipts.short
+  let bytes = cache.get(receipt)
+  if (bytes === undefined) {
+    bytes = utf8.encode(receiptMembers(receipt, isComplete))
+    cache.set(receipt, bytes)
+  }
+  json.bytes(bytes)
 }
 
 /** Returns a key as JSON member: `"key":"text"` or `"key64":"..."` (base64url). */
@@ -83,48 +93,100 @@ export function keyMember(key: Uint8Array): string {
   return isText ? `"key":${JSON.stringify(text)}` : `"key64":"${encodeBase64Url(key)}"`
 }
 
-function metadataMembers(stored: ResponseValue): string {
-  const expiry = stored.expiresAtMs === undefined ? '' : `,"expiresAtMs":${stored.expiresAtMs}`
-  // These types need no escaping in JSON, and most values have one of them.
-  const type = inertTypes.has(stored.contentType) ? `"${stored.contentType}"` : JSON.stringify(stored.contentType)
-  const modified = stored.modifiedAtMs === undefined ? '' : `,"modifiedAtMs":${stored.modifiedAtMs}`
-  return `"contentType":${type}${expiry}${modified}`
+/** Appends a value as JSON member: `"value":"text"` or `"value64":"..."`. */
+function appendValue(json: JsonBytes, value: Uint8Array): void {
+  if (json.plainText(openings.value, value)) json.text('"')
+  else appendValue64(json, value)
+}
+
+function appendValue64(json: JsonBytes, value: Uint8Array): void {
+  json.text('"value64":"')
+  json.base64(value)
+  json.text('"')
+}
+
+const typeMemberOf = (type: string): Uint8Array => Buffer.from(`,"contentType":${JSON.stringify(type)}`)
+/** The members for the types that most values have. */
+const typeMembers = new Map(['', ...inertTypes].map((type) => [type, typeMemberOf(type)]))
+
+function appendMetadata(json: JsonBytes, stored: ResponseValue): void {
+  json.bytes(typeMembers.get(stored.contentType) ?? typeMemberOf(stored.contentType))
+  appendTimes(json, stored)
+}
+
+function appendTimes(json: JsonBytes, { expiresAtMs, modifiedAtMs }: ResponseValue | WriteResponse): void {
+  if (expiresAtMs !== undefined) {
+    json.bytes(openings.expiresAtMs)
+    json.number(expiresAtMs)
+  }
+  if (modifiedAtMs === undefined) return
+  json.bytes(openings.modifiedAtMs)
+  json.number(modifiedAtMs)
+}
+
+function appendSiblings(json: JsonBytes, values: readonly ResponseValue[], append: typeof appendValue): void {
+  json.text('[')
+  for (const [index, stored] of values.entries()) {
+    json.text(index === 0 ? '{' : ',{')
+    append(json, stored.value)
+    appendMetadata(json, stored)
+    json.text('}')
+  }
+  json.text(']')
 }
 
 /** Returns all values of a key as a JSON list. It always uses `value64`, so that all values have the same form. */
 export function siblingsJson(values: readonly ResponseValue[]): string {
-  return `[${values.map((stored) => `{"value64":"${encodeBase64(stored.value)}",${metadataMembers(stored)}}`).join(',')}]`
+  const json = new JsonBytes()
+  appendSiblings(json, values, appendValue64)
+  return json.takeText()
 }
 
-/**
- * Returns the ETag and the context as JSON members, each with a leading comma. An ETag has only
- * hexadecimal digits and needs no escaping.
- */
-function versionMembers(response: ReadResponse | WriteResponse): string {
-  const { etag, context } = response
-  const text = etag === undefined ? '' : `,"etag":"${etag}"`
-  return context === undefined ? text : `${text},"context":"${encodeBase64Url(context)}"`
+/** Appends the ETag and the context. An ETag has only hexadecimal digits and needs no escaping. */
+function appendVersion(json: JsonBytes, { etag, context }: ReadResponse | WriteResponse): void {
+  if (etag !== undefined) {
+    json.bytes(openings.etag)
+    json.text(etag)
+    json.text('"')
+  }
+  if (context === undefined) return
+  json.bytes(openings.context)
+  json.base64Url(context)
+  json.text('"')
 }
 
-/** Returns a read's result in a batch or list as JSON members, each with a leading comma. */
+/** Appends a read's result in a batch or list as JSON members, each with a leading comma. */
+export function appendRead(json: JsonBytes, response: ReadResponse): void {
+  appendVersion(json, response)
+  const { values } = response
+  if (values.length === 1) {
+    json.text(',')
+    appendValue(json, values[0]!.value)
+    appendMetadata(json, values[0]!)
+  } else if (values.length > 1) {
+    json.text(`,"siblings":${values.length},"values":`)
+    appendSiblings(json, values, appendValue)
+  }
+}
+
+/** Returns the members of `appendRead` as text. */
 export function readMembers(response: ReadResponse): string {
-  const text = versionMembers(response)
-  const [first] = response.values
-  if (first === undefined) return text
-  if (response.values.length === 1) return `${text},${valueMember(first.value)},${metadataMembers(first)}`
-  const values = response.values.map((stored) => `{${valueMember(stored.value)},${metadataMembers(stored)}}`)
-  return `${text},"siblings":${values.length},"values":[${values.join(',')}]`
+  const json = new JsonBytes()
+  appendRead(json, response)
+  return json.takeText()
 }
 
-/** Returns a write's result in a batch as JSON members, each with a leading comma. */
-export function writeMembers(response: WriteResponse): string {
-  let text = versionMembers(response)
-  if (response.value !== undefined) text += `,${valueMember(response.value)}`
-  if (response.siblings > 1) text += `,"siblings":${response.siblings}`
-  if (response.expiresAtMs !== undefined) text += `,"expiresAtMs":${response.expiresAtMs}`
-  if (response.modifiedAtMs !== undefined) text += `,"modifiedAtMs":${response.modifiedAtMs}`
-  if (response.isHedged === true) text += ',"hedged":true'
-  return response.existed === undefined ? text : `${text},"existed":${response.existed}`
+/** Appends a write's result in a batch as JSON members, each with a leading comma. */
+export function appendWrite(json: JsonBytes, response: WriteResponse): void {
+  appendVersion(json, response)
+  if (response.value !== undefined) {
+    json.text(',')
+    appendValue(json, response.value)
+  }
+  if (response.siblings > 1) json.text(`,"siblings":${response.siblings}`)
+  appendTimes(json, response)
+  if (response.isHedged === true) json.text(',"hedged":true')
+  if (response.existed !== undefined) json.text(response.existed ? ',"existed":true' : ',"existed":false')
 }
 
 /** Returns the total size of a response's values in bytes. */

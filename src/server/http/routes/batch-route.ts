@@ -8,11 +8,10 @@
  * RESPONSE_LIMIT, and the client can repeat them. The first key is returned whatever its size.
  */
 
-import { type ErrorCode, SunwiseError } from '../../../base/errors.ts'
+import { SunwiseError } from '../../../base/errors.ts'
 import { checkQuorum } from '../../../cluster/quorum.ts'
 import { ConnectionLimits, Limits } from '../../../config.ts'
 import type { DataOperation, DataOperationResult, TransactOperation } from '../../../model/requests.ts'
-import { writeKinds } from '../../../model/write-kinds.ts'
 import { discardValues } from '../../../os/response-buffers.ts'
 import { settled } from '../../../os/settled.ts'
 import type { Caller } from '../../auth/caller.ts'
@@ -23,15 +22,15 @@ import { acceptsLines, mediaTypeOf } from '../parsing/request-fields.ts'
 import { countRefusal } from '../refusals.ts'
 import { authorize, forbidden, withCaller } from '../requests/access.ts'
 import { type BulkRequest, runBulk } from '../requests/bulk-request.ts'
-import { keysOfOperations, slowClientsDetail } from '../requests/http-request.ts'
+import { type HttpRequest, OperationKeys, slowClientsDetail } from '../requests/http-request.ts'
 import type { NodeHttpRequest } from '../requests/node-request.ts'
 import { type BodySink, checkBodyEncoding, readBody } from '../requests/request-body.ts'
-import { ResponseStream } from '../response-stream.ts'
-import { problemOf, problemOfError, problemSchema } from '../responses/problem.ts'
-import { readMembers, receiptMembers, valueBytesOf, writeMembers } from '../responses/stored-value.ts'
-import { type Route, type RouteInput, responding, writeErrors } from '../route.ts'
+import { lineType, type SentResult, writeResults } from '../responses/batch-results.ts'
+import { problemSchema } from '../responses/problem.ts'
+import { valueBytesOf } from '../responses/stored-value.ts'
+import { type Route, responding, writeErrors } from '../route.ts'
 import { responseHeaders } from '../schemas/header-names.ts'
-import { parametersOf } from '../schemas/query.ts'
+import { parametersOf, type Query } from '../schemas/query.ts'
 import { integer, listOf, named, object, text, versionMembers } from '../schemas/schemas.ts'
 import { batchOperationOf, batchOperationSchema } from './batch-operation.ts'
 import { findBucket } from './key-routes.ts'
@@ -39,56 +38,6 @@ import { readObjectBytes } from './list-page.ts'
 
 /** Limits of one operation. `membersMax` allows for its dozen fields and a list of etags. */
 const elementLimits = { bytesMax: Limits.batchBytesMax, depthMax: ConnectionLimits.jsonDepthMax, membersMax: 256 }
-
-export type SentResult = DataOperationResult | { readonly op: 'check' }
-
-const lineType = 'application/x-ndjson'
-
-function problemText(code: ErrorCode, detail: string): string {
-  return JSON.stringify(problemOf({ code, detail }))
-}
-
-const notFound = `"problem":${problemText('NOT_FOUND', 'There is no value under this key')}`
-
-/** Formats results and counts the bytes of their values. */
-class ResultWriter {
-  readonly #withReceipts: boolean
-  #valueBytes = 0
-
-  constructor(withReceipts: boolean) {
-    this.#withReceipts = withReceipts
-  }
-
-  text(result: SentResult): string {
-    if (result.op === 'check') return '{"status":204}'
-    if ('error' in result) {
-      return `{"status":${result.error.status},"problem":${JSON.stringify(problemOfError(result.error))}}`
-    }
-    const receipt = receiptMembers(result.response.receipt, this.#withReceipts)
-    if (result.op !== 'get') {
-      const { existed, value } = result.response
-      // A touch of a key without a value has changed nothing. `hedged` says that several replicas
-      // of a merging bucket may have run the write, so the client must take a new `writeId`.
-      if (existed === false && writeKinds[result.op].needsValue)
-        return `{"status":404${receipt}${result.response.isHedged === true ? ',"hedged":true' : ''},${notFound}}`
-      const usualStatus = value === undefined ? 204 : 200
-      const status = result.response.receipt.degraded ? 202 : usualStatus
-      return `{"status":${status}${receipt}${writeMembers(result.response)}}`
-    }
-    const { response } = result
-    if (response.values.length === 0) {
-      return `{"status":404${receipt}${readMembers(response)},${notFound}}`
-    }
-    const bytes = valueBytesOf(response)
-    // The first value is exempt, or a batch could never return a key that is above the limit.
-    if (this.#valueBytes > 0 && this.#valueBytes + bytes > Limits.responseBytesMax) {
-      const detail = `The response reached its limit of ${Limits.responseBytesMax} bytes; request this key again`
-      return `{"status":413,"problem":${problemText('RESPONSE_LIMIT', detail)}}`
-    }
-    this.#valueBytes += bytes
-    return `{"status":${response.values.length > 1 ? 300 : 200}${receipt}${readMembers(response)}}`
-  }
-}
 
 const receipt = object(
   {
@@ -145,13 +94,18 @@ export const batchRoute: Route = {
     },
   },
   errors: [...writeErrors, 'REQUEST_TOO_LARGE', 'UNSUPPORTED_MEDIA_TYPE', 'BAD_TTL', 'RESPONSE_LIMIT', 'UNPROCESSABLE'],
-  handle: (request, input) => withCaller(request, (caller) => handleBatch(request, caller, input)),
+  handle: (request, { params, query }) =>
+    withCaller(request, (caller) => readOperations(request, beginBatch(request, params.bucket, query, caller))),
 }
 
-function handleBatch(request: NodeHttpRequest, caller: Caller, { params, query }: RouteInput<unknown>): void {
+/**
+ * Checks the head of a batch, and returns the receiver of its body, which runs it and responds.
+ * @throws SunwiseError that the caller sends as the response
+ */
+export function beginBatch(request: HttpRequest, segment: string, query: Readonly<Query>, caller: Caller): BodySink {
   const { httpContext } = request
   request.operation = Operation.batch
-  const bucket = findBucket(httpContext, params.bucket)
+  const bucket = findBucket(httpContext, segment)
   request.bucket = bucket
   checkQuorum('r', query.r, bucket)
   checkQuorum('w', query.w, bucket)
@@ -166,7 +120,7 @@ function handleBatch(request: NodeHttpRequest, caller: Caller, { params, query }
   const valueBytesMax = Math.min(httpContext.limits.valueBytesMax, bucket.valueBytesMax)
   /** The operations to apply. */
   const operations: DataOperation[] = []
-  request.keys = keysOfOperations(operations)
+  request.keys = new OperationKeys(operations)
   /** For each operation of the request, in order: the error that refuses it, or undefined if it is applied. */
   const errors: (SunwiseError | undefined)[] = []
 
@@ -212,7 +166,7 @@ function handleBatch(request: NodeHttpRequest, caller: Caller, { params, query }
     runOperations(request, operations, operations.length, batch, respond)
   }
 
-  readOperations(request, inLines ? 'lines' : 'array', {
+  return parsingOperations(inLines ? 'lines' : 'array', {
     add,
     // Refuses the whole request and names the faulty operation.
     fault: ({ code, message, extra }) => request.failWith(code, message, 'none', { index: errors.length, ...extra }),
@@ -224,10 +178,15 @@ function handleBatch(request: NodeHttpRequest, caller: Caller, { params, query }
 /** Like `BodySink`. `add` receives each parsed element, and can throw a SunwiseError to refuse the request. */
 type OperationSink = Pick<BodySink, 'end' | 'fault'> & { add(element: unknown): void }
 
-/** Parses the body of a batch or a transaction while it arrives. */
-export function readOperations(request: NodeHttpRequest, form: 'array' | 'lines', sink: OperationSink): void {
+/** Reads the body of a batch or a transaction that was handed to fastify. */
+export function readOperations(request: NodeHttpRequest, sink: BodySink): void {
+  readBody(request, Limits.batchBytesMax, 'REQUEST_TOO_LARGE', sink)
+}
+
+/** Returns a receiver that parses the body of a batch or a transaction while it arrives. */
+export function parsingOperations(form: 'array' | 'lines', sink: OperationSink): BodySink {
   const elements = new JsonElements(form, elementLimits, sink.add)
-  readBody(request, Limits.batchBytesMax, 'REQUEST_TOO_LARGE', {
+  return {
     chunk: (bytes) => elements.feed(bytes),
     fault: sink.fault,
     end() {
@@ -239,12 +198,12 @@ export function readOperations(request: NodeHttpRequest, form: 'array' | 'lines'
       }
       sink.end()
     },
-  })
+  }
 }
 
 /** Runs a batch or a transaction in its turn. `weight` is the number of its requests to the store. */
 export function runOperations<Own extends SentResult>(
-  request: NodeHttpRequest,
+  request: HttpRequest,
   operations: readonly TransactOperation[],
   weight: number,
   run: BulkRequest<readonly Own[]>['run'],
@@ -257,7 +216,7 @@ export function runOperations<Own extends SentResult>(
     operations: weight,
     timeoutMs: request.leftMs,
     run,
-    // Values beyond the limit are not sent (`ResultWriter`).
+    // Values beyond the limit are not sent (batch-results.ts).
     sizeOf: (results) => Math.min(recordReads(httpContext, results), Limits.responseBytesMax),
     discard: (results) => results.reduce((bytes, result) => bytes + discardRead(result), 0),
     withoutValues: operations.some(({ op }) => op !== 'get' && op !== 'check') ? withoutValues : undefined,
@@ -295,33 +254,4 @@ const discardRead = (result: SentResult): number =>
 function withoutValues<Own extends SentResult>(results: readonly Own[]): readonly (Own | DataOperationResult)[] {
   const error = new SunwiseError('OVERLOADED', slowClientsDetail)
   return results.map((result) => (bytesRead(result) > 0 ? { op: 'get', error } : result))
-}
-
-export const isDegraded = (result: SentResult): boolean => 'response' in result && result.response.receipt.degraded
-
-export function writeResults(
-  request: NodeHttpRequest,
-  form: 'array' | 'lines',
-  withReceipts: boolean,
-  results: readonly SentResult[],
-): void {
-  const lines = form === 'lines'
-  const headers = ['Content-Type', lines ? lineType : 'application/json']
-  if (results.some(isDegraded)) headers.push('Sunwise-Degraded', '1')
-  const stream = new ResponseStream(request, 200, headers)
-  const writer = new ResultWriter(withReceipts)
-  const separatorAfter = (index: number): string => {
-    if (lines) return '\n'
-    return index + 1 < results.length ? ',' : ''
-  }
-  const textOf = (result: SentResult, index: number): string => {
-    const text = writer.text(result) + separatorAfter(index)
-    discardRead(result)
-    return text
-  }
-  if (!lines) stream.write('[')
-  stream.writeEach(results, textOf, () => {
-    if (!lines) stream.write(']')
-    stream.end()
-  })
 }

@@ -7,19 +7,19 @@
 import { SunwiseError } from '../../../base/errors.ts'
 import { BucketLimits, Limits } from '../../../config.ts'
 import { checkIdempotencyKey } from '../../../model/idempotency-key.ts'
-import type { TransactionResponse, TransactOperation } from '../../../model/requests.ts'
+import type { TransactOperation } from '../../../model/requests.ts'
 import { settled } from '../../../os/settled.ts'
 import { Operation } from '../../client-counters.ts'
 import { mediaTypeOf } from '../parsing/request-fields.ts'
 import { authorize } from '../requests/access.ts'
-import { keysOfOperations } from '../requests/http-request.ts'
-import type { NodeHttpRequest } from '../requests/node-request.ts'
-import { checkBodyEncoding } from '../requests/request-body.ts'
-import { type Route, type RouteInput, responding, writeErrors } from '../route.ts'
-import { identityOf, parametersOf } from '../schemas/query.ts'
+import { type HttpRequest, OperationKeys } from '../requests/http-request.ts'
+import { type BodySink, checkBodyEncoding } from '../requests/request-body.ts'
+import { type SentResult, writeResults } from '../responses/batch-results.ts'
+import { type Route, responding, writeErrors } from '../route.ts'
+import { identityOf, parametersOf, type Query } from '../schemas/query.ts'
 import { listOf } from '../schemas/schemas.ts'
 import { transactionOperationOf, transactionOperationSchema } from './batch-operation.ts'
-import { readOperations, resultSchema, runOperations, type SentResult, writeResults } from './batch-route.ts'
+import { parsingOperations, readOperations, resultSchema, runOperations } from './batch-route.ts'
 import { findBucket } from './key-routes.ts'
 
 /**
@@ -56,13 +56,17 @@ export const transactionRoute: Route = {
     'RESPONSE_LIMIT',
     'UNPROCESSABLE',
   ],
-  handle: handleTransaction,
+  handle: (request, { params, query }) => readOperations(request, beginTransaction(request, params.bucket, query)),
 }
 
-function handleTransaction(request: NodeHttpRequest, { params, query }: RouteInput<unknown>): void {
+/**
+ * Checks the head of a transaction, and returns the receiver of its body, which runs it and responds.
+ * @throws SunwiseError that the caller sends as the response
+ */
+export function beginTransaction(request: HttpRequest, segment: string, query: Readonly<Query>): BodySink {
   const { httpContext, fields } = request
   request.operation = Operation.transaction
-  const bucket = findBucket(httpContext, params.bucket)
+  const bucket = findBucket(httpContext, segment)
   request.bucket = bucket
   // The identity lets the store recognize a client's retry, and apply the transaction only once.
   const identity = identityOf(query, query.isRepeat)
@@ -73,7 +77,7 @@ function handleTransaction(request: NodeHttpRequest, { params, query }: RouteInp
   const idempotencyKey = checkIdempotencyKey(fields.idempotencyKey)
   const valueBytesMax = Math.min(httpContext.limits.valueBytesMax, bucket.valueBytesMax)
   const operations: TransactOperation[] = []
-  request.keys = keysOfOperations(operations)
+  request.keys = new OperationKeys(operations)
 
   const add = (element: unknown): void => {
     if (operations.length === Limits.transactionOperationsMax) {
@@ -92,24 +96,19 @@ function handleTransaction(request: NodeHttpRequest, { params, query }: RouteInp
     if (request.failWithoutQuorum()) return
     // The store remembers the outcome of any other transaction, so it cannot try that one twice.
     const isRepeatable = !isWrite() && idempotencyKey === undefined
-    const options = {
-      readBytesMax: isRepeatable ? BucketLimits.transactionResponseBytesMax : undefined,
-      identity,
-      idempotencyKey,
-      user: request.requester.name,
-      signal: request.connection.signal,
-    }
-    const transact = async (timeoutMs: number) => {
-      const { results } = await settled<TransactionResponse>((done) =>
-        httpContext.router.transact(bucket, operations, { timeoutMs, ...options }, done),
-      )
-      return results
-    }
+    const readBytesMax = isRepeatable ? BucketLimits.transactionResponseBytesMax : undefined
+    const user = request.requester.name
+    const { signal } = request.connection
+    const transact = (timeoutMs: number): Promise<readonly SentResult[]> =>
+      settled((done) => {
+        const options = { timeoutMs, readBytesMax, identity, idempotencyKey, user, signal }
+        httpContext.router.transact(bucket, operations, options, (error, response) => done(error, response?.results))
+      })
     const bytesMin = !isRepeatable && operations.some(({ op }) => op === 'get') ? unknownReadBytes : 0
     // Unlike a batch, a transaction is one request to one partition, so it counts as one operation.
     runOperations<SentResult>(request, operations, 1, transact, respond, bytesMin)
   }
-  readOperations(request, 'array', {
+  return parsingOperations('array', {
     add,
     fault: ({ code, message, extra }) =>
       request.failWith(code, message, 'none', { ...extra, operation: operations.length }),

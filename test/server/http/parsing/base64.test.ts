@@ -1,17 +1,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import {
-  decodeBase64,
-  decodeBase64Url,
-  encodeBase64,
-  encodeBase64Url,
-} from '../../../../src/server/http/parsing/base64.ts'
+import { decodeBase64, decodeBase64Url, encodeBase64Url } from '../../../../src/server/http/parsing/base64.ts'
 import { fc } from '../../../support/property.ts'
 
 test('Base64 and base64url round-trip any bytes', () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 50 }), (bytes) => {
-      assert.deepEqual(new Uint8Array(decodeBase64(encodeBase64(bytes))!), bytes)
+      assert.deepEqual(new Uint8Array(decodeBase64(Buffer.from(bytes).toString('base64'))!), bytes)
       assert.deepEqual(new Uint8Array(decodeBase64Url(encodeBase64Url(bytes))!), bytes)
     }),
   )
@@ -19,7 +14,6 @@ test('Base64 and base64url round-trip any bytes', () => {
 
 test('Encoding a view ignores the rest of its buffer', () => {
   const bytes = new Uint8Array([1, 2, 3, 255, 4]).subarray(3, 4)
-  assert.equal(encodeBase64(bytes), '/w==')
   assert.equal(encodeBase64Url(bytes), '_w')
 })
 

@@ -1,12 +1,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { ReadResponse, Receipt } from '../../../../src/model/requests.ts'
+import type { ReadResponse, Receipt, WriteResponse } from '../../../../src/model/requests.ts'
+import { JsonBytes } from '../../../../src/server/http/responses/json-bytes.ts'
 import {
+  appendWrite,
   pushContentType,
   pushReceipt,
   readMembers,
   receiptMembers,
-  writeMembers,
 } from '../../../../src/server/http/responses/stored-value.ts'
 import { fc } from '../../../support/property.ts'
 
@@ -50,6 +51,11 @@ test('A value is returned as JSON text only if it is UTF-8, and round-trips eith
 })
 
 test('A write result omits members without a value', () => {
+  const writeMembers = (response: WriteResponse): string => {
+    const json = new JsonBytes()
+    appendWrite(json, response)
+    return json.takeText()
+  }
   const nothing = { etag: undefined, context: undefined, siblings: 0, expiresAtMs: undefined, receipt }
   assert.equal(writeMembers(nothing), '')
   const all = { etag: '00', context: new Uint8Array([255]), siblings: 2, expiresAtMs: 7, receipt }

@@ -4,9 +4,11 @@ import { test } from 'node:test'
 import { SunwiseError } from '../../../../src/base/errors.ts'
 import { Limits } from '../../../../src/config.ts'
 import { fc } from '../../../support/property.ts'
-import { until } from '../../../support/wait.ts'
+import { until, untilSteady } from '../../../support/wait.ts'
 import { scale } from '../../../tier.ts'
+import { testEveryPath } from '../every-path.ts'
 import { Harness, limitsFor, statusesOf } from '../http-harness.ts'
+import { responsesIn } from '../raw-responses.ts'
 
 const path = '/v1/batch/default'
 const json = { 'Content-Type': 'application/json' }
@@ -24,8 +26,8 @@ async function batch(harness: Harness, operations: readonly unknown[], bucket = 
   return JSON.parse(response.body.toString())
 }
 
-test('A batch responds to each operation in request order with its own status', async () => {
-  await using harness = await Harness.start()
+testEveryPath('A batch responds to each operation in request order with its own status', async (start) => {
+  await using harness = await start()
   const results = await batch(harness, [
     { op: 'put', key: 'a', value: 'text \u{1f600}', contentType: 'text/plain', ttl: '30s' },
     { op: 'put', key64: '_w', value64: '/w==' },
@@ -51,8 +53,8 @@ test('A batch responds to each operation in request order with its own status', 
   assert.equal(typeof results[6]!['context'], 'string')
 })
 
-test('An NDJSON batch gets an NDJSON response', async () => {
-  await using harness = await Harness.start()
+testEveryPath('An NDJSON batch gets an NDJSON response', async (start) => {
+  await using harness = await start()
   const body = '{"op":"put","key":"a","value":"1"}\r\n\n{"op":"get","key":"a"}'
   const response = await harness.call('POST', path, { body, headers: lines })
   assert.equal(response.headers['content-type'], 'application/x-ndjson')
@@ -68,8 +70,8 @@ test('An NDJSON batch gets an NDJSON response', async () => {
   assert.equal(JSON.parse(accepted.body.toString()).status, 200)
 })
 
-test('Each batch result reports acks and degraded, and with receipt=1 the full receipt', async () => {
-  await using harness = await Harness.start()
+testEveryPath('Each batch result reports acks and degraded, and with receipt=1 the full receipt', async (start) => {
+  await using harness = await start()
   const operations = [
     { op: 'put', key: 'a', value: '1' },
     { op: 'get', key: 'a' },
@@ -100,8 +102,8 @@ test('Each batch result reports acks and degraded, and with receipt=1 the full r
   }
 })
 
-test('An operation with a bad field fails alone and says why', async () => {
-  await using harness = await Harness.start()
+testEveryPath('An operation with a bad field fails alone and says why', async (start) => {
+  await using harness = await start()
   harness.addStrongBucket()
   const cases: [unknown, number, string][] = [
     [{ op: 'put', key: '', value: 'v' }, 400, 'BAD_KEY'],
@@ -151,8 +153,8 @@ test('An operation with a bad field fails alone and says why', async () => {
   assert.match(String(misspelt[0]!.problem?.['detail']), /did you mean 'value'\?/)
 })
 
-test('Preconditions, contexts and siblings work within a batch', async () => {
-  await using harness = await Harness.start()
+testEveryPath('Preconditions, contexts and siblings work within a batch', async (start) => {
+  await using harness = await start()
   harness.addStrongBucket()
   const put = { op: 'put', key: 'k', value: 'v' }
   const [created] = await batch(harness, [{ ...put, ifNoneMatch: '*' }], 'strong')
@@ -185,8 +187,8 @@ test('Preconditions, contexts and siblings work within a batch', async () => {
   )
 })
 
-test('A malformed batch applies nothing and reports the index of the bad operation', async () => {
-  await using harness = await Harness.start()
+testEveryPath('A malformed batch applies nothing and reports the index of the bad operation', async (start) => {
+  await using harness = await start()
   const good = '{"op":"put","key":"a","value":"v"}'
   const bad: [string, Record<string, string>][] = [
     [`${good}\n${good}\n{"op":`, lines],
@@ -239,8 +241,8 @@ test('A batch with another content type, too many operations or too many bytes i
   assert.equal(timed['code'], 'BAD_TIMEOUT')
 })
 
-test('Reads beyond the response size limit of a batch fail as retryable (slow)', async () => {
-  await using harness = await Harness.start()
+testEveryPath('Reads beyond the response size limit of a batch fail as retryable (slow)', async (start) => {
+  await using harness = await start()
   const value = Buffer.alloc(1024 * 1024, 'v')
   await harness.call('PUT', '/v1/kv/default/big', { body: value })
   // The router has the same limit, which would hide that of the route.
@@ -261,8 +263,8 @@ test('Reads beyond the response size limit of a batch fail as retryable (slow)',
   assert.equal(results[15]!['value'], value.toString())
 })
 
-test('A batch that fails as a whole returns a single problem document', async () => {
-  await using harness = await Harness.start()
+testEveryPath('A batch that fails as a whole returns a single problem document', async (start) => {
+  await using harness = await start()
   harness.router.nextError = new SunwiseError('TIMEOUT', 'The deadline passed', { outcome: 'partial' })
   const body = '[{"op":"put","key":"a","value":"v"}]'
   const query = 'timeout=2s&r=one&w=all&durability=os'
@@ -342,3 +344,49 @@ test('A client that disconnects before its response releases the memory of its b
   assert.equal(again.status, 200)
   assert.ok(again.body.length > 64 * 1024, 'The response comes in parts')
 })
+
+function posted(target: string, operations: readonly unknown[]): string {
+  const body = JSON.stringify(operations)
+  return `POST ${target} HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: ${body.length}\r\n\r\n${body}`
+}
+
+test('Batches and transactions take the fast path, and keep their order around a response in parts', async () => {
+  await using harness = await Harness.start()
+  harness.addStrongBucket()
+  const value = 'a "line"\n'.repeat(3000)
+  const get = { op: 'get', key: 'a' }
+  const requests = [
+    posted('/v1/transaction/strong', [{ op: 'put', key: 'a', value }]),
+    posted('/v1/batch/strong', Array(9).fill(get)),
+    'DELETE /v1/kv/strong/a HTTP/1.1\r\nHost: localhost\r\n\r\n',
+    posted('/v1/transaction/strong', [get]),
+  ]
+  const text = await harness.raw([requests.join('')], { enough: (text) => responsesIn(text).responses.length === 4 })
+  const { responses } = responsesIn(text)
+  assert.deepEqual(statusesOf(text), [200, 200, 204, 200])
+  assert.match(text, /Transfer-Encoding: chunked/)
+  const values = JSON.parse(responses[1]!.body).map((result: Result) => result['value'])
+  assert.deepEqual(values, Array(9).fill(value))
+  assert.equal(JSON.parse(responses[3]!.body)[0].status, 404)
+  assert.equal(harness.handedOver, 0)
+})
+
+testEveryPath(
+  'A response in parts waits for its client, and releases its memory when that leaves (slow)',
+  async (start) => {
+    await using harness = await start()
+    await harness.call('PUT', '/v1/kv/default/a', { body: 'v'.repeat(100_000) })
+    const { responses, requests } = harness.options.admission
+    const accepted = harness.nextSocket()
+    const socket = harness.connect().on('error', () => {})
+    socket.write(harness.onPath(posted(path, Array(150).fill({ op: 'get', key: 'a' }))))
+    const served = await accepted
+    await until('the response has begun', () => served.bytesWritten > 100_000)
+    await untilSteady('the server waits', () => served.bytesWritten)
+    assert.ok(served.writableLength < 500_000, `${served.writableLength} bytes wait in the socket`)
+    assert.ok(responses.used >= 150 * 100_000)
+    socket.destroy()
+    await until('the request has ended', () => harness.requests() === 2 && responses.used + requests.used === 0)
+  },
+  { tls: false },
+)
