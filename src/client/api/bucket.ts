@@ -104,6 +104,7 @@ import {
   noOptions,
   type OperationOrCheck,
   type OperationResult,
+  ownOptionsOf,
   type Page,
   StoreOperation,
   type Transport,
@@ -361,11 +362,11 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
 
   #transactFunction(decide: (transaction: Transaction) => unknown, given: CallOptions = noOptions): Promise<unknown> {
     checkFunctionOptions(given)
-    const [options, schema] = [{ ...given }, this.#schema]
+    const [options, schema] = [ownOptionsOf(given), this.#schema]
     const [bucket, queues] = [this.#identity, this.#store.updates]
     const turn = new KeyTurn(queues.turns, this.name)
     return this.#transport.inSteps(options, (steps) =>
-      runTransaction({ ...this.#limitsOf(options), bucket, queues, decide, options, schema, steps, turn }),
+      runTransaction({ limits: this.#limitsOf(options), bucket, queues, decide, options, schema, steps, turn }),
     )
   }
 
@@ -596,7 +597,7 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     return this.#checked(entryOf(found, key), options)
   }
 
-  async #change(
+  #change(
     method: 'update' | 'resolve',
     key: Key,
     change: Resolve<Content, unknown>,
@@ -604,7 +605,7 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
   ): Promise<Entry<Content> | undefined> {
     const report = degradedReporterOf(options)
     const limits = this.#limitsOf(options)
-    const [own, ownOptions, schema] = [ownKeyOf(key), { ...options }, this.#schema]
+    const [own, ownOptions, schema] = [ownKeyOf(key), ownOptionsOf(options), this.#schema]
     let mayHaveWritten = false
     // `andThen` also turns a query builder into a promise. Some run their query at each call of `then`.
     const decide = (contents: Content[]): unknown =>
@@ -619,9 +620,9 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     }
     this.#recordWrite(own)
     const caller = new AsyncResource('sunwise.update')
-    const entry = await this.#transport.update(own, ownOptions, (steps) =>
+    const changed = this.#transport.update(own, ownOptions, (steps) =>
       this.#store.updates.run({
-        ...limits,
+        limits,
         bucketName: this.name,
         steps,
         report,
@@ -633,11 +634,14 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
         options: ownOptions,
       }),
     )
-    try {
-      return await this.#checked(entry, ownOptions)
-    } catch (error) {
-      throw mayHaveWritten ? afterWrite('change', error) : error
-    }
+    if (schema === undefined) return changed as Promise<Entry<Content> | undefined>
+    return changed.then(async (entry) => {
+      try {
+        return await this.#checked(entry, ownOptions)
+      } catch (error) {
+        throw mayHaveWritten ? afterWrite('change', error) : error
+      }
+    })
   }
 
   #limitsOf({ timeoutMs = this.#transport.timeoutMs, signal }: CallOptions): CallLimits {

@@ -70,10 +70,11 @@ export class LongIntegers {
   }
 
   #findParsed(): Found | undefined {
-    for (const value of this.#watched ?? []) {
+    if (this.#watched === undefined) return undefined
+    for (const value of this.#watched) {
       const text = parsedTexts.get(value)
       if (text === undefined) continue
-      this.#watched!.delete(value)
+      this.#watched.delete(value)
       this.#found ??= { texts: new Set(), literals: new Map(), strings: new Set(), counter: undefined }
       addLiterals(this.#found, text)
     }

@@ -16,6 +16,10 @@ import type { BatchOptions, GetOptions, Key, KeyRange, ListOptions, PutOptions, 
 /** The default for `options`. Calls that pass it take a faster path. */
 export const noOptions = Object.freeze({})
 
+/** Returns options that stay the same when the application reuses its object. */
+export const ownOptionsOf = <Options extends object>(options: Options): Options =>
+  options === noOptions ? options : { ...options }
+
 export type WriteKind = WriteOperation['op']
 
 export type WriteRequest = Omit<PutOptions, 'ifMatch' | 'ifNoneMatch' | 'ifUnchanged' | 'idempotencyKey'> & {

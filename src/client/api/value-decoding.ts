@@ -1,6 +1,6 @@
 /** Converts stored bytes back to what the application gave. value-encoding.ts does the opposite. */
 import { SunwiseError } from '../../base/errors.ts'
-import type { DefaultType } from '../../model/versions/content-types.ts'
+import { DefaultType } from '../../model/versions/content-types.ts'
 import { parseCounter } from '../../model/versions/counter.ts'
 import { quotedKey, textOfBytes } from './key-bytes.ts'
 import { recordParse } from './long-integers.ts'
@@ -12,7 +12,7 @@ const textTypes = /^text\/(?!.*charset=(?!"?(utf-?8|us-ascii)\b))/i
 
 /** Returns whether a value is JSON, text or bytes, according to its content type. */
 export function formOfStored({ contentType, value }: StoredValue): keyof typeof DefaultType {
-  if (jsonTypes.test(contentType)) return 'json'
+  if (contentType === DefaultType.json || jsonTypes.test(contentType)) return 'json'
   return textTypes.test(contentType) && textOfBytes(value) !== undefined ? 'text' : 'bytes'
 }
 
@@ -27,7 +27,7 @@ export function decodeValue(stored: StoredValue, key: Key): unknown {
   if (form === 'bytes') return new Uint8Array(stored.value)
   const text = stored.text()
   if (form === 'text') return text
-  if (parseCounter(text) !== undefined && String(Number(text)) !== text) {
+  if (String(Number(text)) !== text && parseCounter(text) !== undefined) {
     const message = `${cannotDecode(key)}: a number would round ${text}. Read it with get and text()`
     throw new SunwiseError('INTEGER_OVERFLOW', message)
   }

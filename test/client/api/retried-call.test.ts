@@ -16,7 +16,8 @@ test('A call that is aborted after its write has the outcome none only if that w
     [() => Promise.reject(new SunwiseError('PRECONDITION_FAILED', 'Changed')), 'none'],
   ] as const) {
     const { call, abort } = abortableCall()
-    await call.writing(write).catch(() => {})
+    call.recordWrite()
+    await write().catch((error: unknown) => call.recordWriteError(error))
     abort()
     await assert.rejects(call.result, { code: 'ABORTED', outcome })
   }

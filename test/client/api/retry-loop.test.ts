@@ -8,10 +8,10 @@ test('RetryLoop starts a default time limit again after the first conflicts, but
   const loop = new RetryLoop(new KeyTurn(new TurnQueues(), 'b'))
   const restart = t.mock.method(loop, 'recordProgress')
   const call = { conflicts: 0, leftMs: 5000, sleep: async () => {} } as unknown as RetriedCall
-  loop.calls.add(call)
+  loop.calls.push(call)
   const attempt = async (): Promise<RetriedCall[]> => {
     if (call.conflicts === 2 * conflictsMin) loop.remove(call)
-    return [...loop.calls]
+    return loop.calls.toArray()
   }
   await loop.run({ keys: ['key'], attempt })
   assert.deepEqual([call.conflicts, restart.mock.callCount()], [2 * conflictsMin, conflictsMin])

@@ -37,3 +37,14 @@ test('Turns give each key to one call at a time, never deadlock, and leave nothi
     assert.equal(queues.byKey.size, 0)
   }
 })
+
+test('A key has the same id as a string and as bytes, and different keys have different ids', () => {
+  const random = new SeededRandom(1)
+  const letters = ['a', '\0', '\x7f', '\x80', 'é', 'Ã', '©', '€', '😀']
+  for (let round = 0; round < 1000; round++) {
+    const key = Array.from({ length: 1 + random.below(3) }, () => letters[random.below(letters.length)]).join('')
+    const bytes = Buffer.from(key)
+    assert.equal(idOfKey('b', key), `b/${bytes.toString('latin1')}`)
+    assert.equal(idOfKey('b', bytes), idOfKey('b', key))
+  }
+})

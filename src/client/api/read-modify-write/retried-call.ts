@@ -60,6 +60,9 @@ export class RetriedCall<Result = unknown> {
   /** The result for the caller. */
   readonly result: Promise<Result>
   isSettled = false
+  /** Its neighbours among the calls of its owner. */
+  previous: this | undefined
+  next: this | undefined
   /** Number of attempts that failed because a writer outside this store changed a key first. */
   conflicts = 0
   /** Whether the call has sent a write that may apply, or has applied. */
@@ -128,20 +131,14 @@ export class RetriedCall<Result = unknown> {
     return this.#functionSinceMs !== undefined
   }
 
-  /** Counts the function time while `run` lasts. */
-  withFunctionTime<Value>(run: () => Promise<Value>): Promise<Value> {
-    this.#count(1, 0)
-    return run().finally(() => this.#count(-1, 0))
+  /** Call this with 1 when a run of the function begins, and with -1 when it ends. */
+  countRun(change: 1 | -1): void {
+    this.#count(change, 0)
   }
 
-  /** Stops the function time while a request of the call lasts. */
-  async withoutFunctionTime<Value>(request: () => Promise<Value>): Promise<Value> {
-    this.#count(0, 1)
-    try {
-      return await request()
-    } finally {
-      this.#count(0, -1)
-    }
+  /** Like `countRun`, for a request of the call, during which the function time stops. */
+  countRequest(change: 1 | -1): void {
+    this.#count(0, change)
   }
 
   #count(runs: number, requests: number): void {
@@ -166,16 +163,14 @@ export class RetriedCall<Result = unknown> {
   }
 
   /** Waits for the application's `work` until the call ends, and at most until `endMs` of awake time. */
-  async waitFor<Value>(work: Promise<Value>, endMs?: number): Promise<Value | typeof unfinished> {
-    const { promise, resolve } = Promise.withResolvers<typeof unfinished>()
+  waitFor<Value>(work: Promise<Value>, endMs?: number): Promise<Value | typeof unfinished> {
+    const { promise, resolve, reject } = Promise.withResolvers<Value | typeof unfinished>()
     const stop = (): void => resolve(unfinished)
-    const timer = endMs === undefined ? undefined : setTimeout(stop, Math.max(0, endMs - awakeNow()))
+    work.then(resolve, reject)
     this.result.then(stop, stop)
-    try {
-      return await Promise.race([work, promise])
-    } finally {
-      clearTimeout(timer)
-    }
+    if (endMs === undefined) return promise
+    const timer = setTimeout(stop, Math.max(0, endMs - awakeNow()))
+    return promise.finally(() => clearTimeout(timer))
   }
 
   /** Waits for `delayMs`, or until the call ends. */
@@ -183,15 +178,14 @@ export class RetriedCall<Result = unknown> {
     await this.waitFor(new Promise(() => {}), awakeNow() + delayMs)
   }
 
-  /** Sends a write of this call. Unless that is refused, the outcome of a later timeout or abort is unknown. */
-  async writing<Response>(send: () => Promise<Response>): Promise<Response> {
+  /** Call this when a write of the call leaves. The outcome of a later timeout or abort is then unknown. */
+  recordWrite(): void {
     this.#mayHaveWritten = true
-    try {
-      return await send()
-    } catch (error) {
-      if (error instanceof SunwiseError && error.outcome === 'none') this.#mayHaveWritten = false
-      throw error
-    }
+  }
+
+  /** Call this when that write has failed. After a refusal, the outcome is known again. */
+  recordWriteError(error: unknown): void {
+    if (error instanceof SunwiseError && error.outcome === 'none') this.#mayHaveWritten = false
   }
 
   /** Has no effect on a call that has settled. The same goes for `reject`. */

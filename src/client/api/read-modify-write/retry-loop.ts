@@ -13,6 +13,7 @@
  * A call is never attempted again after a write that may have applied.
  */
 import { backoffDelay } from '../../../base/backoff.ts'
+import { LinkedList } from '../../../base/collections/linked-list.ts'
 import { SunwiseError } from '../../../base/errors.ts'
 import type { CallSteps } from '../back-pressure/queued-transport.ts'
 import { awakeNow } from '../back-pressure/time-limit.ts'
@@ -48,7 +49,7 @@ export type Attempts = {
 
 export class RetryLoop<Call extends RetriedCall> implements CallOwner {
   /** The calls that have not settled, oldest first. */
-  readonly calls = new Set<Call>()
+  readonly calls = new LinkedList<Call>()
   readonly turn: KeyTurn
   #advancedAtMs = 0
   #isDeferred = false
@@ -80,7 +81,7 @@ export class RetryLoop<Call extends RetriedCall> implements CallOwner {
   }
 
   remove(call: RetriedCall): void {
-    this.calls.delete(call as Call)
+    if (call.previous !== undefined || call === this.calls.first) this.calls.remove(call as Call)
     if (this.calls.size === 0 && this.turn.wait !== undefined) this.turn.leave()
   }
 
@@ -106,8 +107,13 @@ export class RetryLoop<Call extends RetriedCall> implements CallOwner {
    * for the calls behind it, releases the turn and calls `onLoss`. Those calls do not count the
    * wait until then towards a default limit, because that measures the store.
    */
-  waitForFunction<Value>(call: Call, run: Promise<Value>, onLoss?: () => void): Promise<Value | typeof unfinished> {
-    return call.withFunctionTime(async () => {
+  async waitForFunction<Value>(
+    call: Call,
+    run: Promise<Value>,
+    onLoss?: () => void,
+  ): Promise<Value | typeof unfinished> {
+    call.countRun(1)
+    try {
       if (!this.#isInTurn) return await call.waitFor(run)
       const beganMs = call.functionMs
       for (;;) {
@@ -123,7 +129,9 @@ export class RetryLoop<Call extends RetriedCall> implements CallOwner {
       const result = await call.waitFor(run)
       call.turnMs = 2 * (call.functionMs - beganMs)
       return result
-    })
+    } finally {
+      call.countRun(-1)
+    }
   }
 
   /** Runs `send` when the window of writes allows it. A default limit does not count that wait. */
@@ -146,7 +154,7 @@ export class RetryLoop<Call extends RetriedCall> implements CallOwner {
   }
 
   async #attempt(attempts: Attempts): Promise<void> {
-    const oldest = this.calls.values().next().value!
+    const oldest = this.calls.first!
     this.#isInTurn = this.turn.hasKeys
     const beganMs = awakeNow()
     try {

@@ -58,7 +58,7 @@ export class SeparateCalls {
   /** Calls the function in a context that leads to this object. */
   run<Result>(decide: () => Result): Result {
     const outer = enclosing.getStore()?.filter((run) => run.#isOpen) ?? none
-    return enclosing.run([...outer, this], decide)
+    return enclosing.run(outer.concat(this), decide)
   }
 
   /** Returns the version that a separate call has read, unless another one has written the key. */

@@ -54,7 +54,8 @@ export class CheckedTurns extends TurnQueues {
   readonly conflicts = new Map<number, { readonly atMs: number; readonly runMs: number }>()
 }
 
-export type CheckedCall = CallLimits & {
+export type CheckedCall = {
+  readonly limits: CallLimits
   readonly bucket: BucketOfStore
   /** The turns of all other calls, and those of the checked ones. */
   readonly queues: { readonly turns: TurnQueues; readonly checkedTurns: CheckedTurns }
@@ -83,7 +84,7 @@ export class SeparateCheck {
 
   /** Returns those of the separately read `keys` that the commit of run number `run` checks. */
   select(keys: readonly TransactionKey[], run: number): readonly TransactionKey[] {
-    const last = this.#request.signal === undefined ? lastRun.usual : lastRun.withSignal
+    const last = this.#request.limits.signal === undefined ? lastRun.usual : lastRun.withSignal
     if (run >= last || !this.#isActive) return []
     return keys.filter(({ isBlindIncrement }) => !isBlindIncrement || run < lastRun.ofIncrement)
   }
@@ -103,7 +104,7 @@ export class SeparateCheck {
    * took `runMs`. Returns false if there is no time for it, so that the caller commits that run.
    */
   async waitForRepeat(keys: readonly OwnKey[], runMs: number): Promise<boolean> {
-    const [call, { bucket, queues, signal }] = [this.#call, this.#request]
+    const [call, { bucket, queues, limits }] = [this.#call, this.#request]
     this.#runMs = runMs
     if (this.#turn.wait === undefined) this.#recordConflict(keys)
     this.#stopTimer ??= onDeadline(
@@ -123,7 +124,9 @@ export class SeparateCheck {
       await call.waitFor(this.#yielding.wait)
     }
     call.restart()
-    return this.#isActive || (signal === undefined && Math.min(call.leftMs, call.outerSpareMs) > spareRunsMin * runMs)
+    return (
+      this.#isActive || (limits.signal === undefined && Math.min(call.leftMs, call.outerSpareMs) > spareRunsMin * runMs)
+    )
   }
 
   /** Ends the check, with its waits and its turn. */
@@ -161,7 +164,7 @@ export class SeparateCheck {
   }
 
   get #leftMs(): number {
-    const { calledAtMs, timeoutMs, signal } = this.#request
+    const { calledAtMs, timeoutMs, signal } = this.#request.limits
     if (this.#turn.wait !== undefined) this.#advancedAtMs = this.#turn.advancedAtMs
     const [nowMs, halfMs] = [nowFor(timeoutMs), (timeoutMs ?? Limits.timeoutMsDefault) / 2]
     const ownMs = deadlineOf(calledAtMs, timeoutMs, this.#advancedAtMs) - halfMs - nowMs

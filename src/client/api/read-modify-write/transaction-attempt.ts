@@ -18,9 +18,9 @@
  */
 import { isSameBytes } from '../../../base/bytes.ts'
 import { SunwiseError } from '../../../base/errors.ts'
+import { pooledCopyOf } from '../../../base/memory/byte-pool.ts'
 import { Limits } from '../../../config.ts'
 import { tagOrKeyOf } from '../../../model/slots.ts'
-import { setImmediate } from '../../../os/real-time.ts'
 import { keyToBytes, quotedKey } from '../key-bytes.ts'
 import type { LongIntegers } from '../long-integers.ts'
 import { andThen, isPromise, type MaybePromise } from '../maybe-async.ts'
@@ -37,8 +37,16 @@ import type {
   ValueOptions,
 } from '../store.ts'
 import { type OwnKey, ownKeyOf } from '../to-bytes.ts'
-import { type Committed, noOptions, type OperationOrCheck, StoreOperation, unchanged } from '../transport.ts'
+import {
+  type Committed,
+  noOptions,
+  type OperationOrCheck,
+  ownOptionsOf,
+  StoreOperation,
+  unchanged,
+} from '../transport.ts'
 import type { ValueSchema } from '../value-schema.ts'
+import { nextIteration } from './next-iteration.ts'
 import type { NamedKey, Prefetcher } from './prefetcher.ts'
 import type { RetriedCall } from './retried-call.ts'
 import { isConflict } from './retry-loop.ts'
@@ -48,7 +56,7 @@ import { idOfKey } from './turns.ts'
 
 export type AttemptContext = {
   readonly call: RetriedCall
-  readonly prefetcher: Prefetcher
+  readonly prefetcher: Prefetcher | undefined
   readonly separate: SeparateCalls
   readonly integers: LongIntegers
   readonly schema: ValueSchema | undefined
@@ -62,10 +70,14 @@ export class TransactionAttempt {
   /** The key that another writer has changed since this attempt read it. */
   conflict: OwnKey | undefined
   readonly #context: AttemptContext
-  readonly #keys = new Map<string, TransactionKey>()
+  /** In the order of their first use. */
+  readonly #keys: TransactionKey[] = []
+  readonly #keysById = new Map<string, TransactionKey>()
+  /** The tag that all keys must have. */
+  #tag: Uint8Array | undefined
   /** The keys for the next read, which share one request. */
-  readonly #unread: TransactionKey[] = []
-  #latestRead: Promise<void> = Promise.resolve()
+  #unread: TransactionKey[] = []
+  #latestRead: Promise<void> | undefined
   #openReads = 0
   /** Number of calls of the transaction's methods. */
   #uses = 0
@@ -81,23 +93,23 @@ export class TransactionAttempt {
 
   /** The keys that were read and written. */
   get updated(): TransactionKey[] {
-    return [...this.#keys.values()].filter(({ isRead, isWritten }) => isRead && isWritten)
+    return this.#keys.filter(({ isRead, isWritten }) => isRead && isWritten)
   }
 
   /** The keys whose reads have begun. */
   get requested(): TransactionKey[] {
-    return [...this.#keys.values()].filter(({ isRequested }) => isRequested)
+    return this.#keys.filter(({ isRequested }) => isRequested)
   }
 
   /** The keys that were written without a read. */
   get blindlyWritten(): TransactionKey[] {
-    return [...this.#keys.values()].filter(({ isRead, isWritten }) => !isRead && isWritten)
+    return this.#keys.filter(({ isRead, isWritten }) => !isRead && isWritten)
   }
 
   /** The keys that were written after a separate read, and that no separate call has written. */
   get separatelyRead(): TransactionKey[] {
     const { separate } = this.#context
-    return [...this.#keys.values()].filter((used) => used.followsSeparateRead && separate.versionOf(used.id))
+    return this.#keys.filter((used) => used.followsSeparateRead && separate.versionOf(used.id))
   }
 
   /** Runs the application's function. @throws its error, or the first error of a method that it called */
@@ -134,8 +146,9 @@ export class TransactionAttempt {
     let isLate = this.#openReads > 0
     while (!call.isSettled) {
       const uses = this.#uses
-      await Promise.all(this.#keys.values().map(({ pending }) => pending))
-      await new Promise<void>(setImmediate)
+      if (this.#keys.some(({ pending }) => pending !== undefined))
+        await Promise.all(this.#keys.map(({ pending }) => pending))
+      await nextIteration()
       if (this.#uses === uses) break
       isLate = true
     }
@@ -156,13 +169,16 @@ export class TransactionAttempt {
     const versionOf = (used: TransactionKey) =>
       separatelyRead.includes(used) ? separate.versionOf(used.id) : undefined
     if (separatelyRead.some((used) => versionOf(used) !== undefined && used.differsFrom(versionOf(used)!))) return false
-    const checked = [...this.#keys.values()].filter(({ isRead, isWritten }) => isRead && !isWritten)
+    const checked = this.#keys.filter(({ isRead, isWritten }) => isRead && !isWritten)
     // The first write stores the response for a retry. An updated key has few of those, because of the turns.
-    const written = new Set([...this.updated, ...separatelyRead, ...this.blindlyWritten])
-    const writes = Array.from(written, (used) => used.write(versionOf(used)))
+    const written = this.updated.concat(
+      separatelyRead.filter(({ isRead }) => !isRead),
+      this.blindlyWritten.filter((used) => !separatelyRead.includes(used)),
+    )
+    const writes = written.map((used) => used.write(versionOf(used)))
     try {
       // The conditions come first. An increment must not fail for an amount that follows from an outdated read.
-      await this.#send([...checked.map(({ check }) => check), ...writes])
+      await this.#send(checked.map(({ check }) => check).concat(writes))
     } catch (error) {
       if (separatelyRead.some(({ key, isRead }) => key === this.conflict && !isRead)) {
         this.conflict = undefined
@@ -196,7 +212,7 @@ export class TransactionAttempt {
 
   #put(key: Key, value: Value, given: ValueOptions): void {
     optionsOf.putInTransaction.check(given)
-    const [used, options] = [this.#use(key), { ...given }]
+    const [used, options] = [this.#use(key), ownOptionsOf(given)]
     const { schema, options: limits } = this.#context
     this.#write(used, () => {
       if (schema === undefined) return used.put(value, options)
@@ -215,7 +231,7 @@ export class TransactionAttempt {
     optionsOf.incrementInTransaction.check(given)
     // Checks the amount and the bounds.
     operandOf(by, given)
-    const [used, options] = [this.#use(key), { ...given }]
+    const [used, options] = [this.#use(key), ownOptionsOf(given)]
     this.#write(used, () => used.increment(by, options), options)
   }
 
@@ -242,8 +258,14 @@ export class TransactionAttempt {
 
   /** Like `#guarded`, for a read. Its rejection counts as handled, because the call reports it. */
   #reading<Result>(method: () => MaybePromise<Result>): Promise<Result> {
-    // With the further step, a read that is not awaited is still open when the function has returned.
-    const result = new Promise<Result>((resolve) => resolve(this.#guarded(method))).then(unchanged)
+    let result: Promise<Result>
+    try {
+      const read = this.#guarded(method)
+      // With the further step, a read that is not awaited is still open when the function has returned.
+      result = isPromise(read) ? read : Promise.resolve(read).then(unchanged)
+    } catch (error) {
+      result = Promise.reject(error)
+    }
     this.#openReads++
     result.then(
       () => this.#openReads--,
@@ -264,22 +286,27 @@ export class TransactionAttempt {
 
   /** @throws BAD_KEY, CROSS_SLOT, REQUEST_TOO_LARGE */
   #use(key: Key): TransactionKey {
-    const [own, tag] = [ownKeyOf(key), tagOrKeyOf(keyToBytes(key))]
+    const own = ownKeyOf(key)
+    const bytes = keyToBytes(own)
     const id = idOfKey('', own)
-    const known = this.#keys.get(id)
+    const known = this.#keysById.get(id)
     if (known !== undefined) return known
-    const first = this.#keys.values().next().value?.key ?? own
-    if (!isSameBytes(tag, tagOrKeyOf(keyToBytes(first)))) {
+    // A view of a short array would move it off V8's heap, which costs more than the copy.
+    const tag = tagOrKeyOf(pooledCopyOf(bytes))
+    this.#tag ??= tag
+    if (!isSameBytes(tag, this.#tag)) {
+      const first = this.#keys[0]!.key
       const advice = 'Give them the same tag, which is the part in braces, as in "{acme}:alice" and "{acme}:bob"'
       const message = `Cannot use ${quotedKey(own)} in one transaction with ${quotedKey(first)}. ${advice}`
       throw new SunwiseError('CROSS_SLOT', message)
     }
-    if (this.#keys.size === Limits.transactionOperationsMax) {
-      const message = `Cannot use ${quotedKey(own)}: a transaction has at most ${this.#keys.size} keys. Split it`
+    if (this.#keys.length === Limits.transactionOperationsMax) {
+      const message = `Cannot use ${quotedKey(own)}: a transaction has at most ${this.#keys.length} keys. Split it`
       throw new SunwiseError('REQUEST_TOO_LARGE', message)
     }
     const used = new TransactionKey(id, own, this.#context.integers)
-    this.#keys.set(id, used)
+    this.#keys.push(used)
+    this.#keysById.set(id, used)
     return used
   }
 
@@ -302,34 +329,37 @@ export class TransactionAttempt {
   /** Reads a key together with all that are asked for meanwhile. Each request has to check those before it. */
   #read(used: TransactionKey): Promise<void> {
     used.isRequested = true
-    if (this.#unread.push(used) === 1) this.#latestRead = this.#latestRead.then(() => this.#sendReads())
-    return this.#latestRead
+    if (this.#unread.push(used) === 1) this.#latestRead = this.#sendReadsAfter(this.#latestRead)
+    return this.#latestRead!
   }
 
-  async #sendReads(): Promise<void> {
+  async #sendReadsAfter(earlier: Promise<void> | undefined): Promise<void> {
+    await earlier
     this.#throwFailure()
-    const keys = this.#unread.splice(0)
-    const found = this.#context.prefetcher.find(keys) ?? (await this.#fetch(keys))
-    for (const [index, used] of keys.entries()) used.recordRead(found[index]!)
+    const keys = this.#unread
+    this.#unread = []
+    const found = this.#context.prefetcher?.find(keys) ?? (await this.#fetch(keys))
+    for (let index = 0; index < keys.length; index++) keys[index]!.recordRead(found[index]!)
   }
 
   async #fetch(keys: readonly NamedKey[]): Promise<FoundValues[]> {
     const { prefetcher } = this.#context
     // Nothing would handle the conflict of a late read, and nothing that follows from it is committed.
-    const checked = this.#hasLateRead ? [] : [...this.#keys.values()].filter(({ isRead }) => isRead)
+    const checked = this.#hasLateRead ? [] : this.#keys.filter(({ isRead }) => isRead)
     const checks = checked.map(({ check }) => check)
-    const isUsed = (id: string): boolean => this.#keys.get(id)?.isRequested === true
-    const added = prefetcher.beginRequest(keys, isUsed, Limits.transactionOperationsMax - keys.length - checks.length)
-    const gets = [...keys, ...added].map(({ key }) => new StoreOperation('get', key, undefined, noOptions))
+    const isUsed = (id: string): boolean => this.#keysById.get(id)?.isRequested === true
+    const countMax = Limits.transactionOperationsMax - keys.length - checks.length
+    const added = prefetcher?.beginRequest(keys, isUsed, countMax) ?? []
+    const gets = keys.concat(added).map(({ key }) => new StoreOperation('get', key, undefined, noOptions))
     try {
       const results = await this.#send([...gets, ...checks])
-      const found = results.slice(0, gets.length).map((result) => (result as { response: FoundValues }).response)
-      prefetcher.record(added, found.slice(keys.length))
+      const found = gets.map((_, index) => (results[index] as { response: FoundValues }).response)
+      prefetcher?.record(added, found.slice(keys.length))
       return found
     } catch (error) {
       if (this.#hasLateRead && checks.length > 0 && isConflict(error)) return await this.#fetch(keys)
       if (added.length === 0 || (error as SunwiseError).code !== 'RESPONSE_LIMIT') throw error
-      for (const { id } of added) prefetcher.forget(id)
+      for (const { id } of added) prefetcher!.forget(id)
       return await this.#fetch(keys)
     }
   }

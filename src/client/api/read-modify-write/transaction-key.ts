@@ -14,7 +14,15 @@ import type { StoredValue, TransactionIncrementOptions, Value, ValueOptions } fr
 import type { OwnKey } from '../to-bytes.ts'
 import { type OperationOrCheck, StoreOperation } from '../transport.ts'
 import type { Guard } from './separate-calls.ts'
-import { emptyState, type Replacement, remove, replace, stateOf, type UpdateKeyState } from './update-write.ts'
+import {
+  emptyState,
+  type Replacement,
+  removal,
+  replace,
+  stateOf,
+  type UpdateKeyState,
+  writeOfKey,
+} from './update-write.ts'
 
 /** The titles of all errors would add several KB to the client's bundle. */
 const refusals: Partial<Record<ErrorCode, string>> = {
@@ -103,9 +111,7 @@ export class TransactionKey {
       const { by, options } = this.#increment
       return new StoreOperation('increment', this.key, operandOf(by, options), writeRequestOf({ ...options, ...guard }))
     }
-    const { value, options } = this.#write!
-    const write = writeRequestOf({ ...options, ...guard })
-    return new StoreOperation(value === undefined ? 'delete' : 'put', this.key, value, write)
+    return writeOfKey(this.key, this.#write!, guard)
   }
 
   /** @throws as `increment` does, if the key was incremented before */
@@ -123,7 +129,7 @@ export class TransactionKey {
   }
 
   delete(): void {
-    this.#apply(remove(emptyState, {}))
+    this.#apply(removal)
   }
 
   /** @throws NOT_AN_INTEGER, INTEGER_OVERFLOW, OUT_OF_BOUNDS */

@@ -13,7 +13,7 @@ import { awakeNow } from '../back-pressure/time-limit.ts'
 import { LongIntegers } from '../long-integers.ts'
 import type { CallOptions, Transaction } from '../store.ts'
 import type { OwnKey } from '../to-bytes.ts'
-import { type Committed, isReadOnly, type OperationOrCheck } from '../transport.ts'
+import { type Committed, isReadOnly, type OperationOrCheck, type Transport } from '../transport.ts'
 import type { ValueSchema } from '../value-schema.ts'
 import { Prefetcher } from './prefetcher.ts'
 import { checkLimits, RetriedCall, unfinished } from './retried-call.ts'
@@ -36,7 +36,7 @@ type CommitResult = 'committed' | 'repeat' | 'outdated'
 
 /** Runs one call. See `Bucket.transaction`. @throws BAD_TIMEOUT, ABORTED */
 export function runTransaction(request: TransactionCall): Promise<unknown> {
-  checkLimits(request)
+  checkLimits(request.limits)
   return new TransactionRun(request).start()
 }
 
@@ -46,7 +46,8 @@ class TransactionRun {
   readonly #call: RetriedCall
   /** Whether the store has refused an earlier attempt. */
   #hasLost = false
-  readonly #prefetcher = new Prefetcher()
+  /** Defined from the second run on. */
+  #prefetcher: Prefetcher | undefined
   /** The most keys that an attempt has asked for, and whether the latest attempt has raised that number. */
   #keysMax = 0
   #hasAdvanced = false
@@ -57,11 +58,11 @@ class TransactionRun {
   constructor(request: TransactionCall) {
     this.#request = request
     this.#loop = new RetryLoop(request.turn)
-    this.#call = new RetriedCall(request, this.#loop)
+    this.#call = new RetriedCall(request.limits, this.#loop)
   }
 
   start(): Promise<unknown> {
-    this.#loop.calls.add(this.#call)
+    this.#loop.calls.push(this.#call)
     void this.#loop.run({
       keys: [],
       attempt: () => this.#attempt(),
@@ -75,8 +76,7 @@ class TransactionRun {
   async #attempt(): Promise<readonly RetriedCall[]> {
     const { bucket, decide, schema, options } = this.#request
     const [call, prefetcher] = [this.#call, this.#prefetcher]
-    const send = (operations: readonly OperationOrCheck[]): Promise<Committed> =>
-      this.#send(operations).catch((error: unknown) => Promise.reject(call.errorOfRequest(error)))
+    const send = (operations: readonly OperationOrCheck[]): Promise<Committed> => this.#send(operations)
     const integers = new LongIntegers()
     const separate = new SeparateCalls(bucket, integers)
     const attempt = new TransactionAttempt({ call, prefetcher, separate, integers, schema, options, send })
@@ -113,7 +113,7 @@ class TransactionRun {
     for (const outer of SeparateCalls.around(bucket)) for (const key of [...updated, ...blind]) outer.recordWrite(key)
     // Otherwise a stream of increments could keep a call that reads their counter from ever ending.
     turn.yieldTo(blind)
-    await this.#loop.waitForTurn()
+    if (turn.wait !== undefined) await this.#loop.waitForTurn()
     if (!turn.claim(updated)) return 'repeat'
     return (await attempt.commit(checked)) ? 'committed' : 'outdated'
   }
@@ -145,6 +145,7 @@ class TransactionRun {
   #repeat({ requested }: TransactionAttempt): readonly RetriedCall[] {
     this.#hasAdvanced = requested.length > this.#keysMax
     this.#keysMax = Math.max(this.#keysMax, requested.length)
+    this.#prefetcher ??= new Prefetcher()
     this.#prefetcher.expect(requested, this.#hasAdvanced)
     return [this.#call]
   }
@@ -168,18 +169,26 @@ class TransactionRun {
   async #send(operations: readonly OperationOrCheck[]): Promise<Committed> {
     const { steps } = this.#request
     const call = this.#call
-    const committed = await call.withoutFunctionTime(() =>
-      this.#loop.inWindow(steps, call.limits, operations, () => {
+    let hasWritten = false
+    call.countRequest(1)
+    try {
+      const committed = await this.#loop.inWindow(steps, call.limits, operations, () => {
         // The result of a call that has ended is its error.
         if (call.isSettled) return call.result as Promise<never>
-        const { limits } = call
-        if (isReadOnly(operations))
-          return steps.read(operations, (transport) => transport.transaction(operations, limits))
-        return call.writing(() => steps.write(operations, (transport) => transport.transaction(operations, limits)))
-      }),
-    )
-    this.#loop.recordResponse(call)
-    return committed
+        const send = (transport: Transport): Promise<Committed> => transport.transaction(operations, call.limits)
+        if (isReadOnly(operations)) return steps.read(operations, send)
+        hasWritten = true
+        call.recordWrite()
+        return steps.write(operations, send)
+      })
+      this.#loop.recordResponse(call)
+      return committed
+    } catch (error) {
+      if (hasWritten) call.recordWriteError(error)
+      throw call.errorOfRequest(error)
+    } finally {
+      call.countRequest(-1)
+    }
   }
 }
 

@@ -13,11 +13,16 @@ import { partitionOfKey } from '../../../model/slots.ts'
 import { awakeNow } from '../back-pressure/time-limit.ts'
 import type { OwnKey } from '../to-bytes.ts'
 
-/** Returns a text that is equal for equal keys of one bucket. */
-export const idOfKey = (bucketName: string, key: OwnKey): string =>
-  `${bucketName}/${Buffer.from(key).toString('latin1')}`
+const beyondAscii = /[\u0080-\uffff]/
 
-type KeyQueue = { holder: KeyTurn | undefined; readonly waiting: Set<KeyTurn> }
+/** Returns a text that is equal for equal keys of one bucket. It has one character for each byte of the key. */
+export const idOfKey = (bucketName: string, key: OwnKey): string =>
+  `${bucketName}/${typeof key === 'string' && !beyondAscii.test(key) ? key : Buffer.from(key).toString('latin1')}`
+
+/** Most keys never have a waiting turn, so `waiting` is created for the first one. */
+type KeyQueue = { readonly id: string; holder: KeyTurn | undefined; waiting: Set<KeyTurn> | undefined }
+
+const firstIn = ({ waiting }: KeyQueue): KeyTurn | undefined => waiting?.values().next().value
 
 /** What all turns of one store share. */
 export class TurnQueues {
@@ -34,13 +39,13 @@ export class TurnQueues {
 export class KeyTurn {
   readonly #queues: TurnQueues
   readonly #bucketName: string
-  readonly #ids = new Set<string>()
+  #claimed: KeyQueue[] = []
   /** The key of `claimOnGuess`, until `claim` confirms it. */
   #guessedId: string | undefined
-  #partition = 0
+  #partition: number | undefined
   #wait: PromiseWithResolvers<void> | undefined
   /** The turns that wait in `yieldTo` for this one. */
-  readonly #yielding: KeyTurn[] = []
+  #yielding: KeyTurn[] | undefined
 
   constructor(queues: TurnQueues, bucketName: string) {
     this.#queues = queues
@@ -48,7 +53,7 @@ export class KeyTurn {
   }
 
   get hasKeys(): boolean {
-    return this.#ids.size > 0
+    return this.#claimed.length > 0
   }
 
   /** Defined while the turn waits for another one. Resolves when it may continue, or has left. */
@@ -58,41 +63,38 @@ export class KeyTurn {
 
   /** Whether other turns wait for this one. */
   get isAwaited(): boolean {
-    return this.#yielding.length > 0 || this.#ids.values().some((id) => this.#queues.byKey.get(id)!.waiting.size > 0)
+    return this.#yielding !== undefined || this.#claimed.some((queue) => firstIn(queue) !== undefined)
   }
 
   /** When the turns that this one waits for have last advanced. */
   get advancedAtMs(): number {
-    return this.#queues.advancedAtMs[this.#partition]!
+    return this.#queues.advancedAtMs[this.#partition ?? 0]!
   }
 
   recordProgress(): void {
-    if (this.hasKeys) this.#queues.advancedAtMs[this.#partition] = awakeNow()
+    if (this.hasKeys) this.#queues.advancedAtMs[this.#partition!] = awakeNow()
   }
 
   /** Adds keys to the turn. Returns whether it holds all its keys now. Otherwise it must `wait`. */
   claim(keys: readonly OwnKey[]): boolean {
     const { byKey } = this.#queues
     const ids = this.#idsOf(keys)
-    if (ids.includes(this.#guessedId!)) this.#guessedId = undefined
-    const added = ids.filter((id) => !this.#ids.has(id))
     // A holder passes the calls that only wait for a key, because they often wait for the holder too.
     const isHolder = this.hasKeys && this.#wait === undefined
-    const isTaken = (id: string): boolean => (isHolder ? byKey.get(id)?.holder !== undefined : byKey.has(id))
-    if (added.length > 0 && (this.#wait !== undefined || added.some(isTaken))) {
-      added.push(...this.#ids)
-      for (const id of this.#ids) this.#release(id)
-      this.#wakeYielding()
+    let mustWait = false
+    for (const id of ids) {
+      if (id === this.#guessedId) this.#guessedId = undefined
+      const queue = byKey.get(id)
+      if (this.#isIn(queue)) continue
+      mustWait ||= this.#wait !== undefined || (isHolder ? queue?.holder : queue) !== undefined
+    }
+    if (mustWait) {
+      ids.push(...this.#claimed.map(({ id }) => id))
+      this.#releaseAll()
       this.#wait ??= Promise.withResolvers()
     }
-    for (const id of added) {
-      const queue = byKey.get(id) ?? { holder: undefined, waiting: new Set() }
-      byKey.set(id, queue)
-      this.#ids.add(id)
-      if (this.#wait === undefined) queue.holder = this
-      else queue.waiting.add(this)
-    }
-    if (this.#wait !== undefined && added.length > 0) this.#takeIfFirst()
+    for (const id of ids) this.#join(id)
+    if (mustWait) this.#takeIfFirst()
     return this.#wait === undefined
   }
 
@@ -103,7 +105,7 @@ export class KeyTurn {
    */
   claimOnGuess(key: OwnKey): void {
     const id = idOfKey(this.#bucketName, key)
-    if (this.#ids.has(id)) return
+    if (this.#isIn(this.#queues.byKey.get(id))) return
     this.claim([key])
     this.#guessedId = id
   }
@@ -116,6 +118,7 @@ export class KeyTurn {
     const holders = this.#idsOf(keys).map((id) => this.#queues.byKey.get(id)?.holder)
     const holder = holders.find((other) => other !== undefined && other !== this && other.#wait === undefined)
     if (holder === undefined) return
+    holder.#yielding ??= []
     holder.#yielding.push(this)
     this.#wait = Promise.withResolvers()
   }
@@ -124,51 +127,68 @@ export class KeyTurn {
   leave(): void {
     if (this.#guessedId !== undefined && this.#wait === undefined) this.#dismissGuesses(this.#guessedId)
     this.#guessedId = undefined
-    for (const id of this.#ids) this.#release(id)
-    this.#wakeYielding()
+    this.#releaseAll()
     this.#endWait()
   }
 
   #idsOf(keys: readonly OwnKey[]): string[] {
-    if (keys.length > 0) this.#partition = partitionOfKey(Buffer.from(keys[0]!))
+    if (keys.length > 0) this.#partition ??= partitionOfKey(Buffer.from(keys[0]!))
     return keys.map((key) => idOfKey(this.#bucketName, key))
+  }
+
+  #isIn(queue: KeyQueue | undefined): boolean {
+    return queue !== undefined && (queue.holder === this || queue.waiting?.has(this) === true)
+  }
+
+  /** Takes a key, or joins its queue if the turn waits. */
+  #join(id: string): void {
+    const { byKey } = this.#queues
+    const known = byKey.get(id)
+    if (this.#isIn(known)) return
+    const queue = known ?? { id, holder: undefined, waiting: undefined }
+    if (known === undefined) byKey.set(id, queue)
+    this.#claimed.push(queue)
+    if (this.#wait === undefined) queue.holder = this
+    else queue.waiting = (queue.waiting ?? new Set<KeyTurn>()).add(this)
   }
 
   /** Removes a key from the turns that wait for it, unless one of them is known to write it. */
   #dismissGuesses(id: string): void {
-    const { waiting } = this.#queues.byKey.get(id)!
-    if (!waiting.values().every((other) => other.#guessedId === id)) return
-    for (const other of waiting) {
+    const queue = this.#queues.byKey.get(id)!
+    if (queue.waiting?.values().every((other) => other.#guessedId === id) !== true) return
+    for (const other of queue.waiting) {
       other.#guessedId = undefined
-      other.#release(id)
+      other.#claimed = other.#claimed.filter((claimed) => claimed !== queue)
+      other.#release(queue)
       other.#takeIfFirst()
     }
   }
 
-  #release(id: string): void {
-    const queue = this.#queues.byKey.get(id)!
-    this.#ids.delete(id)
-    queue.waiting.delete(this)
+  /** Releases all keys, and wakes the turns that yield to this one. */
+  #releaseAll(): void {
+    for (const queue of this.#claimed) this.#release(queue)
+    this.#claimed = []
+    if (this.#yielding !== undefined) for (const other of this.#yielding) other.#endWait()
+    this.#yielding = undefined
+  }
+
+  #release(queue: KeyQueue): void {
+    queue.waiting?.delete(this)
     if (queue.holder === this) queue.holder = undefined
     if (queue.holder !== undefined) return
-    const [next] = queue.waiting
-    if (next === undefined) this.#queues.byKey.delete(id)
+    const next = firstIn(queue)
+    if (next === undefined) this.#queues.byKey.delete(queue.id)
     else next.#takeIfFirst()
   }
 
   /** Ends the wait of this turn if all its keys are free, and it is first in their queues. */
   #takeIfFirst(): void {
-    const queues = [...this.#ids].map((id) => this.#queues.byKey.get(id)!)
-    if (!queues.every(({ holder, waiting: [first] }) => holder === undefined && first === this)) return
-    for (const queue of queues) {
-      queue.waiting.delete(this)
+    if (!this.#claimed.every((queue) => queue.holder === undefined && firstIn(queue) === this)) return
+    for (const queue of this.#claimed) {
+      queue.waiting!.delete(this)
       queue.holder = this
     }
     this.#endWait()
-  }
-
-  #wakeYielding(): void {
-    for (const other of this.#yielding.splice(0)) other.#endWait()
   }
 
   #endWait(): void {

@@ -2,13 +2,22 @@
 import { lastExpiryOf } from '../../../base/key-state.ts'
 import { DefaultType } from '../../../model/versions/content-types.ts'
 import type { LongIntegers } from '../long-integers.ts'
+import { writeRequestOf } from '../operations.ts'
 import { type FoundValues, isStoredValue, type PlainValue, textOfContext } from '../results.ts'
 import type { ExpiryOptions, Key, PutOptions, ResolveOptions, StoredValue, Value } from '../store.ts'
+import type { OwnKey } from '../to-bytes.ts'
+import { noOptions, StoreOperation } from '../transport.ts'
 import { formOfStored } from '../value-decoding.ts'
 import { contentTypeOf, encodeReplacement, encodeValue } from '../value-encoding.ts'
 
 /** A put, or a delete if `value` is undefined. */
-export type Replacement = { readonly value: Uint8Array | undefined; readonly options: PutOptions }
+export type Replacement = {
+  readonly value: Uint8Array | undefined
+  readonly contentType: string | undefined
+  readonly expiry: ExpiryOptions
+}
+
+export type WriteOfKey = StoreOperation<'put' | 'delete'>
 
 /** A key as a read has found it, or as it will be after some writes. */
 export type UpdateKeyState = {
@@ -42,14 +51,14 @@ export function replace(
   next: Value,
   options: ResolveOptions,
 ): { write: Replacement; state: UpdateKeyState } {
-  const { ttlMs, expiresAtMs, contentType: givenType, w, durability } = options
+  const { ttlMs, expiresAtMs, contentType: givenType } = options
   const { value: bytes, contentType } =
     givenType === undefined ? encodeReplacement(next, winner) : { value: encodeValue(next), contentType: givenType }
   // The application may reuse its bytes while the functions of later calls run.
   const value = new Uint8Array(integers.restore(key, bytes, isJson(next)))
   const expiry = (ttlMs ?? expiresAtMs) === undefined ? state.expiry : ({ ttlMs, expiresAtMs } as ExpiryOptions)
   return {
-    write: { value, options: { w, durability, ...expiry, contentType, ...state.guard } },
+    write: { value, contentType, expiry },
     state: { values: [{ value, contentType, expiresAtMs: undefined }], expiry, guard: {} },
   }
 }
@@ -58,12 +67,21 @@ export function replace(
 const isJson = (next: Value): boolean =>
   isStoredValue(next) ? formOfStored(next) === 'json' : contentTypeOf(next) === DefaultType.json
 
-/** Like `replace`, for a delete. */
-export function remove(
-  { guard }: UpdateKeyState,
-  { w, durability }: ResolveOptions,
-): { write: Replacement; state: UpdateKeyState } {
-  return { write: { value: undefined, options: { w, durability, ...guard } }, state: emptyState }
+/** Like the result of `replace`, for a delete. */
+export const removal: { readonly write: Replacement; readonly state: UpdateKeyState } = {
+  write: { value: undefined, contentType: undefined, expiry: {} },
+  state: emptyState,
+}
+
+/** Returns the operation that sends a write. It names each option, because V8 is slow to merge objects. */
+export function writeOfKey(
+  key: OwnKey,
+  { value, contentType, expiry: { ttlMs, expiresAtMs } }: Replacement,
+  { context, ifMatch, ifNoneMatch }: UpdateKeyState['guard'] = emptyState.guard,
+  { w, durability }: ResolveOptions = noOptions,
+): WriteOfKey {
+  const options = { w, durability, ttlMs, expiresAtMs, contentType, context, ifMatch, ifNoneMatch } as PutOptions
+  return new StoreOperation(value === undefined ? 'delete' : 'put', key, value, writeRequestOf(options))
 }
 
 /**

@@ -17,24 +17,24 @@ import { awakeNow, limitOf } from '../back-pressure/time-limit.ts'
 import { quotedKey } from '../key-bytes.ts'
 import { LongIntegers } from '../long-integers.ts'
 import { isPromise } from '../maybe-async.ts'
-import { writeRequestOf } from '../operations.ts'
 import { entryOf, type FoundValues, type TransportWriteResponse, ValueResult, writtenOf } from '../results.ts'
 import type { CallOptions, Entry, GetOptions, NextValue, ResolveOptions, StoredValue, Written } from '../store.ts'
 import type { OwnKey } from '../to-bytes.ts'
 import { type CallTrace, recordAttempts } from '../tracing.ts'
-import { type Page, StoreOperation, type Transport, unchanged } from '../transport.ts'
+import { type Page, type Transport, unchanged } from '../transport.ts'
 import { type CallLimits, type CallOwner, checkLimits, RetriedCall, unfinished } from './retried-call.ts'
-import { isConflict, RetryLoop } from './retry-loop.ts'
+import { type Attempts, isConflict, RetryLoop } from './retry-loop.ts'
 import { CheckedTurns } from './separate-check.ts'
 import { idOfKey, KeyTurn, TurnQueues } from './turns.ts'
-import { type Replacement, remove, replace, stateOf } from './update-write.ts'
+import { removal, replace, stateOf, type WriteOfKey, writeOfKey } from './update-write.ts'
 
 /** Calls of `update` that share one write. The response to that write must fit into `storedResponseBytesMax`. */
 const sharedUpdatesMax = 64
 /** Once the values of a shared `update` write reach this size, further calls wait for the next write. */
 const sharedUpdatesBytesMax = 256 * 1024
 
-export type UpdateRequest = CallLimits & {
+export type UpdateRequest = {
+  readonly limits: CallLimits
   readonly bucketName: string
   readonly key: OwnKey
   /** Calls the application's function with the values of the key. */
@@ -55,7 +55,7 @@ class UpdateCall extends RetriedCall<Entry | undefined> {
   mayShareWrite: boolean
 
   constructor(request: UpdateRequest, owner: CallOwner) {
-    super(request, owner, request.key)
+    super(request.limits, owner, request.key)
     const { r, w, durability, expiresAtMs } = request.options
     this.request = request
     // A transaction cannot carry these replication options. And an `expiresAtMs` in the past would
@@ -67,7 +67,7 @@ class UpdateCall extends RetriedCall<Entry | undefined> {
 /** What the function of a call did in one attempt. With neither field, it left the key unchanged. */
 type Decision = {
   readonly call: UpdateCall
-  readonly write?: Replacement
+  readonly write?: WriteOfKey
   readonly thrown?: { readonly error: unknown }
 }
 
@@ -78,11 +78,11 @@ export class Updates {
   /** The turns of transactions that check a separate read (separate-check.ts). */
   readonly checkedTurns = new CheckedTurns()
   /** By `idOfKey`. Only keys with calls in progress have a queue. */
-  readonly #queues = new Map<string, UpdateQueue>()
+  readonly queues = new Map<string, UpdateQueue>()
 
   /** Runs one call. See `Bucket.update` and `Bucket.resolve`. @throws BAD_TIMEOUT, ABORTED */
   run(request: UpdateRequest): Promise<Entry | undefined> {
-    checkLimits(request)
+    checkLimits(request.limits)
     return this.enqueue(request).result
   }
 
@@ -90,29 +90,37 @@ export class Updates {
   enqueue(request: UpdateRequest, returning?: UpdateCall): UpdateCall {
     const { bucketName, key } = request
     const id = idOfKey(bucketName, key)
-    const known = this.#queues.get(id)
-    const queue = known ?? new UpdateQueue(this, new KeyTurn(this.turns, bucketName))
+    const known = this.queues.get(id)
+    const queue = known ?? new UpdateQueue(this, id, request)
     const call = returning ?? new UpdateCall(request, queue.loop)
     returning?.restart(queue.loop)
-    queue.loop.calls.add(call)
+    queue.loop.calls.push(call)
     if (known === undefined) {
-      this.#queues.set(id, queue)
-      void queue.loop.run({ keys: [key], attempt: () => queue.attempt(), onEnd: () => this.#queues.delete(id) })
+      this.queues.set(id, queue)
+      void queue.loop.run(queue)
     }
     return call
   }
 }
 
 /** The calls for one key. */
-class UpdateQueue {
+class UpdateQueue implements Attempts {
+  readonly keys: readonly OwnKey[]
   readonly loop: RetryLoop<UpdateCall>
   readonly #updates: Updates
+  readonly #id: string
   /** Duration of the last write. */
   #writeMs = 0
 
-  constructor(updates: Updates, turn: KeyTurn) {
+  constructor(updates: Updates, id: string, { bucketName, key }: UpdateRequest) {
+    this.keys = [key]
+    this.loop = new RetryLoop(new KeyTurn(updates.turns, bucketName))
     this.#updates = updates
-    this.loop = new RetryLoop(turn)
+    this.#id = id
+  }
+
+  onEnd(): void {
+    this.#updates.queues.delete(this.#id)
   }
 
   /**
@@ -125,7 +133,19 @@ class UpdateQueue {
     const first = calls[0]!
     const beganMs = awakeNow()
     const shareAttempts = attemptsFromNow(first)
-    const found = await read(first).catch((error: unknown) => Promise.reject(first.errorOfRequest(error)))
+    let found: FoundValues
+    try {
+      found = await read(first, first.request.options.r)
+      first.request.report(found)
+      // Repeat a stale read with a quorum. If the function returns undefined, nothing is written, so no
+      // condition would reveal that it saw an old value.
+      if (found.receipt.linearizable === false) {
+        found = await read(first, 'quorum')
+        first.request.report(found)
+      }
+    } catch (error) {
+      throw first.errorOfRequest(error)
+    }
     this.loop.recordResponse(first)
     const readMs = awakeNow() - beganMs
     const isStrong = found.receipt.linearizable !== undefined
@@ -138,15 +158,18 @@ class UpdateQueue {
     const writer = decisions.find(({ write }) => write !== undefined)?.call
     if (writer === undefined) return await commit()
     // The limit of one call must not end a write that it shares.
-    const limits = decisions.length === 1 && writer.request.timeoutMs !== undefined ? writer.limits : {}
+    const limits = decisions.length === 1 && writer.request.limits.timeoutMs !== undefined ? writer.limits : {}
     return await this.loop.inWindow(writer.request.steps, limits, operationsOf(decisions), commit)
   }
 
   /** Returns the oldest call, and the following ones that can share its write. */
   #nextCalls(): UpdateCall[] {
-    const calls = [...this.loop.calls.values().take(sharedUpdatesMax)]
-    const end = calls.findIndex((call) => !call.mayShareWrite)
-    return end === -1 ? calls : calls.slice(0, Math.max(1, end))
+    const first = this.loop.calls.first!
+    const calls = [first]
+    if (!first.mayShareWrite) return calls
+    for (let call = first.next; call?.mayShareWrite && calls.length < sharedUpdatesMax; call = call.next)
+      calls.push(call)
+    return calls
   }
 
   /**
@@ -178,8 +201,8 @@ class UpdateQueue {
           continue
         }
         const seen = { key, winner: values[0], integers }
-        const replaced = value === null ? remove(state, options) : replace(state, seen, value, options)
-        decisions.push({ call, write: replaced.write })
+        const replaced = value === null ? removal : replace(state, seen, value, options)
+        decisions.push({ call, write: writeOfKey(key, replaced.write, state.guard, options) })
         state = replaced.state
         bytes += replaced.write.value?.length ?? 0
       } catch (error) {
@@ -239,57 +262,51 @@ class UpdateQueue {
   }
 }
 
-type WriteOfKey = StoreOperation<'put' | 'delete'>
-
 function operationsOf(decisions: readonly Decision[]): WriteOfKey[] {
-  return decisions.flatMap(({ call, write }) => {
-    if (write === undefined) return []
-    const op = write.value === undefined ? 'delete' : 'put'
-    return new StoreOperation(op, call.request.key, write.value, writeRequestOf(write.options))
-  })
+  const writes: WriteOfKey[] = []
+  for (const { write } of decisions) if (write !== undefined) writes.push(write)
+  return writes
 }
 
 /** Reads the key. Also returns the context of a deleted key. */
-async function read(call: UpdateCall): Promise<FoundValues> {
-  const { key, options, steps, report } = call.request
-  const find = async (r: GetOptions['r']): Promise<FoundValues> => {
-    const request = { ...call.limits, ...(r !== undefined && { r }) }
-    const found = await steps.read(key, (transport) => Promise.resolve(transport.get(key, request, unchanged)))
-    report(found)
-    return found
-  }
-  const found = await find(options.r)
-  // Repeat a stale read with a quorum. If the function returns undefined, nothing is written, so no
-  // condition would reveal that it saw an old value.
-  return found.receipt.linearizable === false ? await find('quorum') : found
+function read({ request: { key, steps }, limits }: UpdateCall, r: GetOptions['r']): Promise<FoundValues> {
+  const request = r === undefined ? limits : { ...limits, r }
+  return steps.read(key, (transport) => Promise.resolve(transport.get(key, request, unchanged)))
 }
 
 /** Sends the writes of several calls as one request, with the longest of their time limits. */
 async function send(calls: readonly UpdateCall[], writes: readonly WriteOfKey[]): Promise<readonly Written[]> {
-  const { request, limits } = calls[0]!
-  const longest = calls.reduce((most, call) => (call.leftMs > most.leftMs ? call : most))
-  const shared = limitOf(longest.request.timeoutMs, Math.max(1, Math.floor(longest.leftMs)))
-  const shareAttempts = attemptsFromNow(calls[0]!)
-  const ownOrShared = calls.length === 1 ? limits : shared
-  const sent = request.steps.write(writes, (transport) => writeAll(transport, writes, ownOrShared))
+  const first = calls[0]!
+  const limits = calls.length === 1 ? first.limits : longestLimitOf(calls)
+  const shareAttempts = attemptsFromNow(first)
+  let results: readonly Written[]
+  for (const call of calls) call.recordWrite()
   try {
-    await Promise.all(calls.map((call) => call.writing(() => sent)))
+    results = await first.request.steps.write(writes, (transport) => writeAll(transport, writes, limits))
+  } catch (error) {
+    for (const call of calls) call.recordWriteError(error)
+    throw error
   } finally {
     for (const call of calls) shareAttempts(call)
   }
-  const results = await sent
-  for (const written of results) request.report(written)
+  for (const written of results) first.request.report(written)
   return results
 }
 
+function longestLimitOf(calls: readonly UpdateCall[]): CallOptions {
+  const longest = calls.reduce((most, call) => (call.leftMs > most.leftMs ? call : most))
+  return limitOf(longest.request.limits.timeoutMs, Math.max(1, Math.floor(longest.leftMs)))
+}
+
 /** Sends one write by itself, and several as a transaction. */
-async function writeAll(transport: Transport, writes: readonly WriteOfKey[], limits: CallOptions): Promise<Written[]> {
+function writeAll(transport: Transport, writes: readonly WriteOfKey[], limits: CallOptions): Promise<Written[]> {
   if (writes.length === 1) {
     const { op, key, value, write } = writes[0]!
-    return [await transport.write(op, key, value, { ...write, ...limits }, writtenOf)]
+    return transport.write(op, key, value, Object.assign(write, limits), (response) => [writtenOf(response)])
   }
-  const results = await transport.transaction(writes, limits)
-  return results.map((result) => writtenOf((result as { readonly response: TransportWriteResponse }).response))
+  const responseOf = (result: object): TransportWriteResponse =>
+    (result as { response: TransportWriteResponse }).response
+  return transport.transaction(writes, limits).then((results) => results.map((result) => writtenOf(responseOf(result))))
 }
 
 /** Returns a function that adds the further attempts of `sender` to the trace of a call that shares them. */
@@ -308,7 +325,7 @@ function settle(decisions: readonly Decision[], found: FoundValues, results: rea
   for (const { call, write, thrown } of decisions) {
     if (write !== undefined) {
       const { etag, context, receipt, expiresAtMs, modifiedAtMs } = results[index++]!
-      const { value, options } = write
+      const { value, write: options } = write
       const values =
         value === undefined ? [] : [{ value, contentType: options.contentType!, expiresAtMs, modifiedAtMs }]
       current = { values, etag, context, receipt }
