@@ -40,7 +40,13 @@ import { digest, isSameDigest } from '../../model/versions/digest.ts'
 import { type Content, versionOf } from '../../model/versions/mutation.ts'
 import { laterStamp, type Stamp } from '../../model/versions/stamp.ts'
 import { decodeKeyMetadata, emptyKeyMetadata, encodeKeyMetadata } from '../../model/versions/strong/key-metadata.ts'
-import { decodeIntent, encodeIntent, type KeyState, keysOfRequest } from '../../model/versions/strong/request-codec.ts'
+import {
+  decodeIntent,
+  encodeIntent,
+  type KeyState,
+  keysOfRequest,
+  type StepRequest,
+} from '../../model/versions/strong/request-codec.ts'
 import { contentOf, runStep, type StepInput, type StepOutput } from '../../model/versions/strong/step.ts'
 import {
   covers,
@@ -223,8 +229,7 @@ export class StrongApplier implements Applier {
     const { frame, time } = this.#writer
     const step = decodeStep(frame)
     if (step === undefined) return malformed('request')
-    const intentKey = intentKeyOf(step.partition)
-    const keys = step.kind === StepKind.run ? step.requests.flatMap(keysOfRequest) : [intentKey]
+    const keys = step.kind === StepKind.run ? keysOfRequests(step.requests) : [intentKeyOf(step.partition)]
     if (keys.some((key) => partitionOfKey(key) !== step.partition)) return malformed('request')
     this.#kept.clear()
     let blockReason = this.#load(step, keys)
@@ -232,16 +237,16 @@ export class StrongApplier implements Applier {
     // Another replica may have a later record of a key that was not written in this term. The
     // leader must then read a majority first.
     const isStale = ({ set }: LoadedKey): boolean => termOfStamp(set.lastBlindStamp) < step.term
-    if (!frame.has(RequestFlag.prepared) && step.keys.values().some(isStale)) return this.#askToPrepare()
-    const installed = decodeIntent(
-      (step.kind === StepKind.installIntent && contentOf(intentSetOf(step))?.value) || new Uint8Array(0),
-    )
+    const mayBeStale = step.term > 0 && !frame.has(RequestFlag.prepared)
+    if (mayBeStale && step.keys.values().some(isStale)) return this.#askToPrepare()
+    const intent = step.kind === StepKind.installIntent ? contentOf(intentSetOf(step)) : undefined
+    const installed = intent === undefined ? [] : decodeIntent(intent.value)
     if (installed === undefined) return malformed('intent')
     // Only a request with several keys needs an intent.
     const usesIntent = step.term > 0 && keys.length > step.requests.length
-    blockReason =
-      this.#load(step, [...installed.map(({ key }) => key), ...(usesIntent ? [intentKey] : [])]) ??
-      this.#mergeKnown(step)
+    const further = installed.map(({ key }) => key)
+    if (usesIntent) further.push(intentKeyOf(step.partition))
+    blockReason = this.#load(step, further) ?? this.#mergeKnown(step)
     if (blockReason !== undefined) return blockReason
     let latest: Stamp | undefined
     for (const { set } of step.keys.values()) latest = laterStamp(latest, set.lastBlindStamp)
@@ -424,6 +429,13 @@ export class StrongApplier implements Applier {
 
 const laterLeader = (term: number): SunwiseError =>
   new SunwiseError('NOT_LEADER', 'A later leader has written to the partition', { extra: { term } })
+
+/** `flatMap` would take several times as long. */
+function keysOfRequests(requests: readonly StepRequest[]): Uint8Array[] {
+  const keys: Uint8Array[] = []
+  for (const request of requests) keys.push(...keysOfRequest(request))
+  return keys
+}
 
 function ofIntent(step: DecodedStep, installed: readonly KeyState[]): StepOutput {
   if (step.kind === StepKind.installIntent) return { responses: [], writes: installed, isAtomic: true }

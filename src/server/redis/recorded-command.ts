@@ -57,7 +57,9 @@ export function loadOf(client: RedisClient, call: CommandCall): CommandLoad | un
 
 function loadOfCalls(database: number, calls: readonly CommandCall[]): CommandLoad {
   const isRead = !calls.some(({ command }) => mayWrite(command))
-  return { database, keys: calls.flatMap(({ keys }) => keys), isRead, calls }
+  const keys: string[] = []
+  for (const call of calls) for (const key of call.keys) keys.push(key)
+  return { database, keys, isRead, calls }
 }
 
 /**

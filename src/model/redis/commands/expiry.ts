@@ -22,6 +22,8 @@ export function isTimeForm(option: string): option is TimeForm {
   return Object.hasOwn(timeForms, option)
 }
 
+const noConditions: ReadonlySet<string> = new Set()
+
 const invalidTime = (args: Args): Refusal =>
   new Refusal(`ERR invalid expire time in '${args[0]!.toLowerCase()}' command`)
 
@@ -47,6 +49,7 @@ export function positiveExpiryOf(keyspace: Keyspace, args: Args, form: TimeForm,
 }
 
 function conditionsOf(args: Args): ReadonlySet<string> {
+  if (args.length === 3) return noConditions
   const conditions = new Set<string>()
   for (const option of args.slice(3)) {
     if (!/^(?:nx|xx|gt|lt)$/i.test(option)) throw new Refusal(`ERR Unsupported option ${option.slice(0, 128)}`)
