@@ -38,14 +38,16 @@ export async function runAnywhere(client: RedisClient, call: DataCall): Promise<
   if ((args.length - 1) % step !== 0) return refusalOfArguments(client, call)
   if (command.acrossSlots === 'ok') checkMayBeSplit(client, isInOneSlot)
   let sum = 0
-  await writeInParts(client, splitBySlot(call, step), async (parts) => {
-    for (const part of parts) {
-      const reply = await runOne(client, part)
+  const writeFrom = (parts: readonly DataCall[], at: number, done: (failure?: unknown) => void): void =>
+    runInSlot(client, groupOf(parts[at]!), (replies) => {
+      const reply = onlyReplyIn(replies)
       // After the first part, some keys of this slot are already written.
-      if (isError(reply)) throw part === parts[0] ? reply : partlyWritten(reply)
+      if (isError(reply)) return done(at === 0 ? reply : partlyWritten(reply))
       sum += command.acrossSlots === 'sum' ? integerIn(reply) : 0
-    }
-  })
+      if (at + 1 < parts.length) writeFrom(parts, at + 1, done)
+      else done()
+    })
+  await writeInParts(client, splitBySlot(call, step), (parts, done) => writeFrom(parts, 0, done))
   return command.acrossSlots === 'sum' ? sum : ok
 }
 
@@ -78,10 +80,10 @@ function refusalOfArguments(client: RedisClient, { command, args }: DataCall): R
 }
 
 function runOne(client: RedisClient, call: DataCall): Promise<Reply> {
-  return new Promise((resolve) =>
-    runInSlot(client, groupOf(call), (replies) => resolve(replies instanceof Refusal ? replies : replies[0]!)),
-  )
+  return new Promise((resolve) => runInSlot(client, groupOf(call), (replies) => resolve(onlyReplyIn(replies))))
 }
+
+const onlyReplyIn = (replies: readonly Reply[] | Refusal): Reply => (replies instanceof Refusal ? replies : replies[0]!)
 
 /** A strong bucket returns its replies already encoded, such as `:3` and a line break. */
 function integerIn(reply: Reply): number {
@@ -91,14 +93,22 @@ function integerIn(reply: Reply): number {
 /** Returns the commands for each slot. A slot with many keys has several, which must run in order. */
 function splitBySlot({ command, args, keys }: DataCall, step: number): DataCall[][] {
   const slots = new Map<number, { command: DataCommand; args: string[]; keys: string[] }[]>()
-  for (const [index, key] of keys.entries()) {
-    const parts = slots.get(slotOf(key)) ?? []
-    slots.set(slotOf(key), parts)
-    if ((parts.at(-1)?.keys.length ?? Infinity) >= Limits.transactionOperationsMax) {
-      parts.push({ command, args: [args[0]!], keys: [] })
+  for (let index = 0; index < keys.length; index++) {
+    const key = keys[index]!
+    const slot = slotOf(key)
+    const parts = slots.get(slot)
+    const last = parts?.at(-1)
+    const start = 1 + index * step
+    if (last !== undefined && last.keys.length < Limits.transactionOperationsMax) {
+      last.keys.push(key)
+      last.args.push(...args.slice(start, start + step))
+      continue
     }
-    parts.at(-1)!.keys.push(key)
-    parts.at(-1)!.args.push(...args.slice(1 + index * step, 1 + (index + 1) * step))
+    // Most slots have one key, so the arrays begin with their exact size.
+    const part = { command, args: args.slice(start - 1, start + step), keys: [key] }
+    part.args[0] = args[0]!
+    if (parts === undefined) slots.set(slot, [part])
+    else parts.push(part)
   }
   return [...slots.values()]
 }

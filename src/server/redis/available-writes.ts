@@ -5,7 +5,6 @@ import { Keyspace } from '../../model/redis/keyspace.ts'
 import { Refusal, type Reply } from '../../model/redis/reply.ts'
 import type { ResolvedBucket } from '../../model/requests.ts'
 import type { Content } from '../../model/versions/mutation.ts'
-import { settled } from '../../os/settled.ts'
 import type { RedisClient } from './client.ts'
 import { type DataCommandGroup, fetchKeys, keyspaceOptionsOf, nothingWatched, type WorkLimit } from './command-group.ts'
 import { writeInParts } from './parts.ts'
@@ -55,14 +54,14 @@ export async function writeAvailable(
   // A key that looks absent is deleted too, because an earlier write of it may still be on its way.
   const deleted = group.calls.slice(0, replies.length).flatMap(({ command, keys }) => (isDelete(command) ? keys : []))
   const changes = new Map([...deleted.map((key) => [key, undefined] as const), ...keyspace.changes])
-  await writeInParts(client, [...changes], ([key, content]) => {
+  await writeInParts(client, [...changes], ([key, content], done) => {
     // The keyspace has already applied the bucket's default time to live.
     const options = {
       ...writeOptionsOf(client),
       ...(content && { contentType: content.contentType, ...expiryOptionsOf(content.expiresAtMs) }),
     }
     const op = content === undefined ? 'delete' : 'put'
-    return settled((done) => router.mutate(bucket, { op, key: toBytes(key), value: content?.value, options }, done))
+    router.mutate(bucket, { op, key: toBytes(key), value: content?.value, options }, done)
   })
   return replies
 }

@@ -59,8 +59,11 @@ export const isWriteCall = ({ command }: DataCall): boolean => command.role === 
 export const newSeed = (): number => (Math.random() * 0x4000_0000) | 0
 
 export function distinctKeysOf(calls: readonly DataCall[]): readonly string[] {
-  const { keys } = calls[0] ?? { keys: [] }
-  return calls.length === 1 && keys.length === 1 ? keys : [...new Set(calls.flatMap((call) => call.keys))]
+  const first = calls[0]?.keys
+  if (first?.length === 1 && calls.every(({ keys }) => keys.length === 1 && keys[0] === first[0])) return first
+  const distinct = new Set<string>()
+  for (const { keys } of calls) for (const key of keys) distinct.add(key)
+  return [...distinct]
 }
 
 /** Returns the operations that fail a transaction if a watched key has changed. */
@@ -140,7 +143,7 @@ async function fetchHeads(
       discardValues(response?.values ?? [])
       done(error, response)
     })
-  await inParts(client, 'read', keys, (key) => settled<ReadResponse>((done) => fetch(key, done)))
+  await inParts(client, 'read', keys, fetch)
   return contents
 }
 
@@ -168,7 +171,7 @@ async function fetchEach(
     })
   }
   try {
-    await inParts(client, 'read', keys, (key) => settled<ReadResponse>((done) => fetch(key, done)))
+    await inParts(client, 'read', keys, fetch)
     if (bytes <= RedisLimits.replyBytesMax) return contents
     throw replyTooLarge
   } catch (thrown) {

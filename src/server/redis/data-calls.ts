@@ -24,7 +24,6 @@ import { toBytes } from '../../model/redis/binary-text.ts'
 import { encodeCommandSequence, repliesIn, runCommands } from '../../model/redis/command-sequence.ts'
 import { Keyspace, type KeyspaceOptions } from '../../model/redis/keyspace.ts'
 import { ok, Refusal, type Reply } from '../../model/redis/reply.ts'
-import { stringTypeOf } from '../../model/redis/values.ts'
 import { tooMuchWork } from '../../model/redis/work.ts'
 import type { ResolvedBucket, WriteOperation } from '../../model/requests.ts'
 import { freeBuffer } from '../../os/free-memory.ts'
@@ -47,7 +46,7 @@ import {
 import { ensureBucket, findBucket } from './databases.ts'
 import { notWritten, refusalOf, StoreRefusal } from './errors.ts'
 import { writeMerging } from './merging-writes.ts'
-import { borrowingOptionsOf, writeOptionsOf } from './store-options.ts'
+import { borrowingOptionsOf, contentTypeOf, writeOptionsOf } from './store-options.ts'
 
 const noOptions = {}
 const onlyOk: readonly Reply[] = [ok]
@@ -239,8 +238,8 @@ function putOf(client: RedisClient, bucket: ResolvedBucket, group: DataCommandGr
   if (group.calls.length !== 1 || group.watched.length > 0) return undefined
   const { command, args } = group.calls[0]!
   if (command.name !== 'mset' || args.length !== 3 || args[2]!.length > bucket.valueBytesMax) return undefined
-  const value = toBytes(args[2]!)
+  const value = Buffer.from(args[2]!, 'latin1')
   const { signal, user, timeoutMs } = writeOptionsOf(client)
-  const options = { contentType: stringTypeOf(value), needsResponse: false, signal, user, timeoutMs }
+  const options = { contentType: contentTypeOf(value), needsResponse: false, signal, user, timeoutMs }
   return { op: 'put', key: toBytes(args[1]!), value, options }
 }

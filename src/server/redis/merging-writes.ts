@@ -56,9 +56,10 @@ export async function writeMerging(
   if (cutAt !== undefined) return writeMerging(client, bucket, firstOf(group, cutAt), limit)
   if (keyspace.dropsTotalAt !== undefined || (!mayStop && removesReadValue(calls, edits))) throw removesRead(bucket)
   try {
-    await writeInParts(client, edits, async ([key, edit]) => {
-      const { totals } = await storeEdit(client, bucket, key, edit)
-      keyspace.correct(replies, key, totals!)
+    await writeInParts(client, edits, ([key, edit], done) => {
+      storeEdit(client, bucket, key, edit)
+        .then(({ totals }) => keyspace.correct(replies, key, totals!))
+        .then(() => done(), done)
     })
   } catch (thrown) {
     return repliesAfterFailure(client, bucket, group, limit, thrown)

@@ -1,12 +1,16 @@
 /** Runs the many requests of one command in parts, so that it neither floods the store nor blocks other clients. */
 import { withOutcome } from '../../base/errors.ts'
 import type { Refusal } from '../../model/redis/reply.ts'
+import { settled } from '../../os/settled.ts'
 import { checkStillAllowed } from './calls.ts'
 import type { RedisClient } from './client.ts'
 import { refusalOf, StoreRefusal } from './errors.ts'
 
 /** Maximum number of slots or keys that one command reads or writes concurrently. */
 export const partsMax = 64
+
+/** Calls `done` once, with the reason if the item has failed. A promise for each would cost as much as its request. */
+type RunItem<Item> = (item: Item, done: (failure?: unknown) => void) => void
 
 /**
  * Like `inParts`, for writes. If one of several items fails, and another may have been written, the
@@ -15,15 +19,15 @@ export const partsMax = 64
 export async function writeInParts<Item>(
   client: RedisClient,
   items: readonly Item[],
-  run: (item: Item) => Promise<unknown>,
+  run: RunItem<Item>,
 ): Promise<void> {
   let possiblyWritten = 0
   try {
-    await inParts(client, 'write', items, (item) => {
+    await inParts(client, 'write', items, (item, done) => {
       possiblyWritten++
-      return run(item).catch((thrown) => {
-        if (refusalOf(thrown).text.startsWith('TRYAGAIN')) possiblyWritten--
-        throw thrown
+      run(item, (failure) => {
+        if (failure !== undefined && refusalOf(failure).text.startsWith('TRYAGAIN')) possiblyWritten--
+        done(failure)
       })
     })
   } catch (thrown) {
@@ -46,14 +50,30 @@ export async function inParts<Item>(
   client: RedisClient,
   role: 'read' | 'write',
   items: readonly Item[],
-  run: (item: Item) => Promise<unknown>,
+  run: RunItem<Item>,
 ): Promise<void> {
   for (let at = 0; at < items.length; at += partsMax) {
-    const results = await inTurn(client, () => {
+    await inTurn(client, () => {
       checkStillAllowed(client, role)
-      return Promise.allSettled(items.slice(at, at + partsMax).map(run))
+      return settled((done) => runTogether(items.slice(at, at + partsMax), run, done))
     })
-    for (const result of results) if (result.status === 'rejected') throw result.reason
+  }
+}
+
+/** Starts all items, and calls `done` with the first failure once all have ended. */
+function runTogether<Item>(items: readonly Item[], run: RunItem<Item>, done: (failure: unknown) => void): void {
+  let left = items.length
+  let firstFailure: unknown
+  const ended = (failure?: unknown): void => {
+    firstFailure ??= failure
+    if (--left === 0) done(firstFailure)
+  }
+  for (const item of items) {
+    try {
+      run(item, ended)
+    } catch (thrown) {
+      ended(thrown)
+    }
   }
 }
 

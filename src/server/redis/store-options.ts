@@ -1,5 +1,7 @@
 /** Builds the options of the requests that Redis commands send to the router. */
+import { isUtf8 } from 'node:buffer'
 import type { ClientSignal } from '../../model/requests.ts'
+import { DefaultType } from '../../model/versions/content-types.ts'
 
 /** The fields of `RedisClient` (client.ts) that this file needs. */
 type Sender = {
@@ -36,3 +38,6 @@ export const writeOptionsOf = ({ caller, signal, timeoutMs }: Sender) => ({
  */
 export const expiryOptionsOf = (expiresAtMs = 0) =>
   expiresAtMs === 0 ? { ttlMs: Number.POSITIVE_INFINITY } : { expiresAtMs }
+
+/** Like `stringTypeOf`, which is in the core and so cannot use Node's faster check. */
+export const contentTypeOf = (value: Uint8Array): string => (isUtf8(value) ? DefaultType.text : DefaultType.bytes)
