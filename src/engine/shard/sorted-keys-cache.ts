@@ -55,6 +55,8 @@ export class SortedKeysCache {
   readonly #wanted: Build[] = []
   /** Memory of the orders. */
   #bytes = 0
+  /** Whether keys were added since `#bytes` was counted. */
+  #hasNewKeys = false
 
   constructor(arena: Arena, index: HashIndex, budgetBytes: number) {
     this.#arena = arena
@@ -149,17 +151,21 @@ export class SortedKeysCache {
   forget(nowMs: number): void {
     if (this.#made.size === 0 && this.filters.isEmpty) return
     this.filters.dropUnusedSince(nowMs - listOrderIdleMs)
-    let last: Directed | undefined
-    for (const [partition, made] of this.#made) {
+    const before = this.#made.size
+    let last: number | undefined
+    for (const partition of this.#made.keys()) {
       if (nowMs - this.#usedMs[partition]! > listOrderIdleMs) this.#made.delete(partition)
-      else if (last === undefined || this.#usedMs[partition]! >= this.#usedMs[last.order.partition]!) last = made
+      else if (last === undefined || this.#usedMs[partition]! >= this.#usedMs[last]!) last = partition
     }
+    // Counting reads every order, which is too slow to repeat in each tick without a change.
+    const hasChanged = this.#hasNewKeys || this.#made.size < before || this.#bytes > this.#bytesMax
     if (last === undefined) this.#countBytes()
-    else this.#keepWithin(last)
+    else if (hasChanged) this.#keepWithin(this.#made.get(last)!)
     this.#watch()
   }
 
   #countBytes(): void {
+    this.#hasNewKeys = false
     this.#bytes = this.#wanted[0]?.order.bytes ?? 0
     for (const { order } of this.#made.values()) this.#bytes += order.bytes
   }
@@ -192,6 +198,7 @@ export class SortedKeysCache {
   }
 
   readonly #added = (partition: number, hash: number, address: number): void => {
+    this.#hasNewKeys = true
     this.filters.add(partition, address)
     this.#made.get(partition)?.order.add(address, hash)
     const making = this.#wanted[0]?.order

@@ -6,12 +6,12 @@
 import { Limits } from '../../../config.ts'
 import type { ListPage, ListRequestOptions, ListResponseKey, ResolvedBucket } from '../../../model/requests.ts'
 import { discardValues, trackBuffer } from '../../../os/response-buffers.ts'
-import { encodeBase64Url } from '../parsing/base64.ts'
 import { runBulk } from '../requests/bulk-request.ts'
 import type { HttpRequest } from '../requests/http-request.ts'
 import { NodeHttpRequest } from '../requests/node-request.ts'
 import { ResponseStream } from '../response-stream.ts'
-import { keyMember, pushReceipt, readMembers, valueBytesOf } from '../responses/stored-value.ts'
+import { JsonBytes } from '../responses/json-bytes.ts'
+import { appendRead, keyMember, pushReceipt, valueBytesOf } from '../responses/stored-value.ts'
 import { responding } from '../route.ts'
 import type { Query } from '../schemas/query.ts'
 
@@ -24,14 +24,16 @@ export const readObjectBytes = 1200
 
 const discardListed = ({ response }: ListResponseKey): number => (response ? discardValues(response.values) : 0)
 
-/** Returns a listed key as JSON, and frees its values. */
-export function listedText(listed: ListResponseKey): string {
-  const text = `{${keyMember(listed.key)}${listed.response === undefined ? '' : readMembers(listed.response)}}`
-  discardListed(listed)
-  return text
-}
+const keyOpening = Buffer.from('{"key":"')
 
-const listedItem = (listed: ListResponseKey, index: number): string => (index === 0 ? '' : ',') + listedText(listed)
+/** Appends a listed key, and frees its values. */
+export function appendListed(json: JsonBytes, listed: ListResponseKey): void {
+  if (json.plainText(keyOpening, listed.key)) json.text('"')
+  else json.text(`{${keyMember(listed.key)}`)
+  if (listed.response !== undefined) appendRead(json, listed.response)
+  json.text('}')
+  discardListed(listed)
+}
 
 /** Returns the memory that a page uses while it is written. */
 function sizeOf(page: ListPage): number {
@@ -108,20 +110,33 @@ export function respondWithPage(request: HttpRequest, bucket: ResolvedBucket, op
   const respond = (page: ListPage): void => {
     const headers = ['Content-Type', 'application/json']
     if (page.receipt !== undefined) pushReceipt(headers, page.receipt)
-    const cursor = page.cursor === undefined ? '' : `,"cursor":"${encodeBase64Url(page.cursor)}"`
-    const degraded = page.receipt?.degraded === true ? ',"degraded":true' : ''
-    const end = `]${cursor},"complete":${page.cursor === undefined}${degraded}}`
-    // The fast path cannot stream. It takes only short lists, so it sends the page in one piece.
-    if (!(request instanceof NodeHttpRequest)) {
-      const body = Buffer.from(`{"keys":[${page.keys.map(listedText).join()}${end}`)
-      return request.respond(200, headers, trackBuffer(body))
+    // Lists on the fast path may overlap, so they cannot stream. They are short, and go out in one piece.
+    const stream = request instanceof NodeHttpRequest ? new ResponseStream(request, 200, headers) : undefined
+    const json = stream?.pending ?? new JsonBytes()
+    const append = (listed: ListResponseKey, index: number): string => {
+      if (index > 0) json.text(',')
+      appendListed(json, listed)
+      return ''
     }
-    const stream = new ResponseStream(request, 200, headers)
-    stream.write('{"keys":[')
-    stream.writeEach(page.keys, listedItem, () => {
-      stream.write(end)
-      stream.end()
-    })
+    const end = (): void => {
+      appendPageEnd(json, page)
+      if (stream === undefined) request.respond(200, headers, trackBuffer(json.take()))
+      else stream.end()
+    }
+    json.text('{"keys":[')
+    if (stream !== undefined) return stream.writeEach(page.keys, append, end)
+    page.keys.forEach(append)
+    end()
   }
   requestPage(request, bucket, options, responding(request, respond))
+}
+
+function appendPageEnd(json: JsonBytes, { cursor, receipt }: ListPage): void {
+  if (cursor === undefined) json.text('],"complete":true')
+  else {
+    json.text('],"cursor":"')
+    json.base64Url(cursor)
+    json.text('","complete":false')
+  }
+  json.text(receipt?.degraded === true ? ',"degraded":true}' : '}')
 }

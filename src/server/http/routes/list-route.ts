@@ -22,13 +22,11 @@ import { type Route, readErrors } from '../route.ts'
 import { parametersOf, type Query } from '../schemas/query.ts'
 import { base64url, flag, listOf, named, object, text, versionMembers } from '../schemas/schemas.ts'
 import { findBucket } from './key-routes.ts'
-import { listedText, listOptionsOf, requestPage, respondWithPage } from './list-page.ts'
+import { appendListed, listOptionsOf, requestPage, respondWithPage } from './list-page.ts'
 
 /** Keys per page of a stream. With values there are fewer, because a whole page is in memory at once. */
 const streamPageKeys = 1000
 const streamPageValues = 64
-
-const listedLine = (listed: ListResponseKey): string => `${listedText(listed)}\n`
 
 const listedKey = named('ListedKey', object({ key: text, key64: base64url, ...versionMembers }))
 
@@ -81,6 +79,10 @@ function streamKeys(request: NodeHttpRequest, bucket: ResolvedBucket, query: Rea
     if (stream.started) stream.abort(`{"problem":${JSON.stringify(problemOfError(errorOf(thrown)))}}\n`)
     else refuse(request, thrown)
   }
+  const appendLine = (listed: ListResponseKey): string => {
+    appendListed(stream.pending, listed)
+    return '\n'
+  }
   const nextPage = (cursor: Uint8Array | undefined): void => {
     // `wholePartitions` keeps a small partition in one page, which then shows it as it was at one
     // moment. Such a page may exceed its limit, so this is off if the client has set a limit.
@@ -94,7 +96,7 @@ function streamKeys(request: NodeHttpRequest, bucket: ResolvedBucket, query: Rea
           stream.addHeaderIfUnsent('Sunwise-Degraded', '1')
           stream.write('{"degraded":true}\n')
         }
-        stream.writeEach(page.keys, listedLine, () => {
+        stream.writeEach(page.keys, appendLine, () => {
           left -= page.keys.length
           if (page.cursor === undefined || left <= 0) stream.end()
           else {
