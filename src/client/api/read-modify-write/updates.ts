@@ -32,6 +32,11 @@ import { removal, replace, stateOf, type WriteOfKey, writeOfKey } from './update
 const sharedUpdatesMax = 64
 /** Once the values of a shared `update` write reach this size, further calls wait for the next write. */
 const sharedUpdatesBytesMax = 256 * 1024
+/**
+ * The functions that share a write may take as long as the read, but at least this long, because an
+ * embedded store reads its memory in microseconds.
+ */
+const sharingMsMin = 1
 
 export type UpdateRequest = {
   readonly limits: CallLimits
@@ -152,7 +157,7 @@ class UpdateQueue implements Attempts {
     // Only a merging bucket has neither an order nor contexts. A put there would drop concurrent changes.
     if (!isStrong && found.context === undefined) throw mergesByItself(first.request)
     if (!isStrong && first.request.needsStrongBucket) throw notStrong(first.request)
-    const decisions = await this.#decide(isStrong ? calls : [first], found, readMs)
+    const decisions = await this.#decide(isStrong ? calls : [first], found, Math.max(readMs, sharingMsMin))
     for (const { call } of decisions) shareAttempts(call)
     const commit = (): Promise<readonly UpdateCall[]> => this.#commit(this.#inTime(decisions, readMs), found)
     const writer = decisions.find(({ write }) => write !== undefined)?.call

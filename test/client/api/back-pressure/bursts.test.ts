@@ -5,6 +5,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { acquireLock } from '../../../../src/client/adapters/lock.ts'
 import { connect } from '../../../../src/client/connect.ts'
 import { open, type Store } from '../../../../src/index.ts'
+import { LocalTransport } from '../../../../src/node/embedded/local-transport.ts'
 import { rejectsWith } from '../../../support/errors.ts'
 import { temporaryPath } from '../../../support/temporary-directory.ts'
 import { cases } from '../../../tier.ts'
@@ -66,6 +67,23 @@ for (const kind of ['library', 'client']) {
     assert.equal(await again.has('old'), false)
   })
 }
+
+test('Updates of a busy key share their writes, however fast the library reads it (slow)', async (t) => {
+  await using store = await open({ dir: temporaryPath(), ...small })
+  const strong = store.bucket('strong')
+  const spies = [
+    t.mock.method(LocalTransport.prototype, 'write'),
+    t.mock.method(LocalTransport.prototype, 'transaction'),
+  ]
+  const [callers, rounds] = [64, 50]
+  const caller = async (): Promise<void> => {
+    for (let round = 0; round < rounds; round++) await strong.update<number>('count', (count = 0) => count + 1)
+  }
+  await Promise.all(Array.from({ length: callers }, caller))
+  assert.equal((await strong.get('count'))!.json(), callers * rounds)
+  const writes = spies[0]!.mock.callCount() + spies[1]!.mock.callCount()
+  assert.ok(writes >= rounds && writes <= 8 * rounds, `${writes} writes`)
+})
 
 test('The library serves the reads that wait before it closes (slow)', async () => {
   const store = await open({ dir: temporaryPath(), ...small })
