@@ -5,6 +5,8 @@
 
 import { noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import { pooledCopyOf } from '../../base/memory/byte-pool.ts'
+import { scratchBytesMax } from '../../base/memory/scratch-bytes.ts'
 import { noMemoryForValue } from '../../cluster/request-errors.ts'
 import { Limits, RedisLimits } from '../../config.ts'
 import { toBytes } from '../../model/redis/binary-text.ts'
@@ -77,6 +79,13 @@ export function checksOf(watched: readonly Watched[]): CheckOperation[] {
 
 export function contentIn({ values: [stored] }: ReadResponse): Content | undefined {
   return stored && { value: stored.value, contentType: stored.contentType, expiresAtMs: stored.expiresAtMs ?? 0 }
+}
+
+/** Like `contentIn`, for a borrowed response, whose value the router reuses if it is small. */
+function ownContentIn(response: ReadResponse): Content | undefined {
+  const content = contentIn(response)
+  if (content === undefined || content.value.length > scratchBytesMax) return content
+  return { value: pooledCopyOf(content.value), contentType: content.contentType, expiresAtMs: content.expiresAtMs }
 }
 
 export function keyspaceOptionsOf(
@@ -161,11 +170,12 @@ async function fetchEach(
   const contents = new Map<string, Content | undefined>()
   let bytes = 0
   const reserve = (more: number): boolean => bytes <= RedisLimits.replyBytesMax && reserveInReply?.(more) !== false
-  const options = { ...readOptionsOf(client), reserve }
+  // A response that is not borrowed also has an ETag, which takes longer than the copy of a small value.
+  const options = { ...readOptionsOf(client), reserve, borrows: true }
   const fetch = (key: string, done: Callback<ReadResponse>): void => {
     if (!reserve(0)) return done(noMemoryForValue, undefined)
     router.get(bucket, toBytes(key), options, (error, response) => {
-      contents.set(key, response && contentIn(response))
+      contents.set(key, response && ownContentIn(response))
       bytes += response?.values[0]?.value.length ?? 0
       done(error, response)
     })

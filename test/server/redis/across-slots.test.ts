@@ -66,3 +66,20 @@ test('MSET: a key that is alone in its slot is stored like the keys that share o
   }
   assert.match(errorOf(await mset(client, ['alone'], 'x'.repeat(2 ** 20 + 1))), /^ERR the value would have/)
 })
+
+test('MGET: it returns what GET does, for small and large values in each kind of bucket', async () => {
+  await using store = connect({ endpoints: [`http://127.0.0.1:${server.address.port}`] })
+  await store.putBucket('db5', { consistency: 'strong' })
+  await store.putBucket('db6', { conflict: 'lww' })
+  await store.putBucket('db7', { conflict: 'merge' })
+  using client = await RespClient.connect(server.port)
+  const random = new SeededRandom('mget')
+  const keys = numbered('k', 70)
+  for (const database of [5, 6, 7]) {
+    await client.call('SELECT', database)
+    const textFor = (key: string): string => ''.padEnd(random.pick([0, 3, 100, 4096, 4097]), key)
+    await Promise.all(keys.slice(1).map((key) => client.call('SET', key, textFor(key))))
+    const expected = await Promise.all(keys.map((key) => client.call('GET', key)))
+    assert.deepEqual(await client.call('MGET', ...keys), expected)
+  }
+})
