@@ -37,7 +37,8 @@ test('Redis connection: slots run concurrently, one slot in order, and replies s
   const held: (() => void)[] = []
   harness.held = held
   const replies = pipeline(client, 'SET {a}1 x', 'SET b y', 'RENAME {a}1 {a}2', 'GET {a}2', 'GET c', 'MGET b {a}2')
-  await untilSteady('the writes start', () => held.length + 1)
+  await until('the writes of both slots start', () => held.length >= 2)
+  await untilSteady('no further write starts', () => held.length + 1)
   assert.equal(held.length, 2)
   harness.held = undefined
   for (const run of held.reverse()) run()
