@@ -34,8 +34,8 @@ test('Refusals of all nodes show in top, the status, the log and the metrics, wi
     top = await run('top')
     return /^put +too large +1 +default /m.test(top)
   })
-  assert.match(top, /^LPUSH +Sunwise has no lists +3 +strong +\(anonymous\) +\S+ +db1, db2$/m)
-  assert.match(top, /^MULTI +keys in several slots +1 +strong .*MULTI: Give the keys that change/ms)
+  assert.match(top, /^LPUSH +Sunwise has no lists +3 +db0 +\(anonymous\) +\S+ +db1, db2$/m)
+  assert.match(top, /^MULTI +keys in several slots +1 +db0 .*MULTI: Give the keys that change/ms)
   await until('the status names them', async () =>
     /^All 2 nodes are up, but requests were refused .*: LPUSH \(Sunwise has no lists\)/.test(
       await run('status --wait 2m'),
