@@ -184,7 +184,7 @@ function checkIfMatch(ifMatch: readonly ETag[] | '*' | undefined): SunwiseError 
 /** Parses a checked If-Match list. Drops ETags of another format, since they match nothing. */
 export function parseETags(ifMatch: readonly ETag[] | '*' | undefined): readonly Ballot[] | '*' | undefined {
   if (ifMatch === undefined || ifMatch === '*') return ifMatch
-  return ifMatch.flatMap((etag) => etagOfText(plainETag(etag)) ?? [])
+  return ifMatch.map((etag) => etagOfText(etag) ?? etagOfText(plainETag(etag))).filter((etag) => etag !== undefined)
 }
 
 /** The error for a cursor that was modified or belongs to another list. */

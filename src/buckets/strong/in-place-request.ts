@@ -1,6 +1,6 @@
 /**
- * A fast path for the most frequent strong requests: one put, delete or increment without a
- * condition, on a single-version record. It decodes neither the request nor the record, and must
+ * A fast path for the most frequent strong requests: one put, delete or increment, on a
+ * single-version record. It decodes only a mutation with a condition, and never the record. It must
  * produce the same record and response as model/versions/strong/step.ts does.
  */
 
@@ -12,16 +12,17 @@ import type { RecordCursor } from '../../engine/storage/record-cursor.ts'
 import { contentTypeCodeOf, DefaultType } from '../../model/versions/content-types.ts'
 import { smallAmountAt, smallCounterAt, writeSmallCounter } from '../../model/versions/counter.ts'
 import { MutationKinds } from '../../model/versions/mutation.ts'
-import { mutationCodeAt } from '../../model/versions/mutation-codec.ts'
-import { type NextChange, writeNextMetadata } from '../../model/versions/strong/key-metadata.ts'
+import { decodeMutation, isBareMutation, mutationCodeAt } from '../../model/versions/mutation-codec.ts'
+import { metadataEtag, type NextChange, writeNextMetadata } from '../../model/versions/strong/key-metadata.ts'
 import {
   firstMutationAt,
-  isBareRequest,
+  hasOneMutation,
   loadWriter,
   requestFlagsAt,
   StepRequestFlag,
   writeSingleResponse,
 } from '../../model/versions/strong/request-codec.ts'
+import { matches } from '../../model/versions/strong/step.ts'
 
 /** A key with larger metadata takes the general path. */
 const metadataBytesMax = 16 * 1024
@@ -57,10 +58,12 @@ export class InPlaceRequest {
     closedMs: number | undefined,
   ): boolean {
     const { u8, i32, bodyStart: start, bodyBytes } = frame
-    // A retry, an idempotency key, a condition or a second operation needs the general path.
-    if (!isBareRequest(u8, i32, start, bodyBytes) || record.metadata.length > metadataBytesMax) return false
+    // A retry, an idempotency key, a failed condition or a second operation needs the general path.
+    if (!hasOneMutation(i32, start, bodyBytes) || record.metadata.length > metadataBytesMax) return false
     const at = firstMutationAt(start)
     const existed = record.count > 0 && record.isLive(nowMs)
+    const end = start + bodyBytes
+    if (!isBareMutation(u8, i32, at, end - at) && !meetsCondition(record, existed, u8, at, end)) return false
     const kind = mutationCodeAt(u8, at)
     if (kind === MutationKinds.put.code) record.setContentOfMutation(u8, i32, at)
     else if (kind === MutationKinds.delete.code && existed) record.setTombstone()
@@ -109,4 +112,11 @@ export class InPlaceRequest {
     if (existed) record.expiresAtMs = expiresAtMs
     return true
   }
+}
+
+/** Whether the mutation in `u8[start, end)` has no optional part but a condition, which `record` meets. */
+function meetsCondition(record: RecordCursor, existed: boolean, u8: Uint8Array, start: number, end: number): boolean {
+  const mutation = decodeMutation(u8, start, end)
+  if (mutation?.condition === undefined || mutation.stamp !== undefined || mutation.context !== undefined) return false
+  return matches(mutation.condition, existed ? metadataEtag(record.metadata.u8, record.metadata.start) : undefined)
 }

@@ -23,7 +23,7 @@ import { AsciiStringCache } from '../../base/ascii-string-cache.ts'
 import { ByteReader, ByteWriter, copyBytes, pad4, putU16, putU32, putU64, twoWordsAt, u32At } from '../../base/bytes.ts'
 import { sorted } from '../../base/collections/sorted.ts'
 import { pooledBytes } from '../../base/memory/byte-pool.ts'
-import { ballotBytes, readBallot, writeBallot } from './ballot.ts'
+import { type Ballot, ballotBytes, readBallot, writeBallot } from './ballot.ts'
 import { ContentTypes, contentTypeCodeOf, contentTypeSpelledOut } from './content-types.ts'
 import type { Context, ContextEntry } from './context.ts'
 import { type Condition, type Mutation, type MutationKind, MutationKinds } from './mutation.ts'
@@ -253,8 +253,7 @@ function isValid({ stamp, isBlind, needsDedupId, context }: Mutation): boolean {
 function readCondition(reader: ByteReader, flags: number): Condition {
   const ifNoneMatch = (flags & Flag.ifNoneMatch) !== 0
   if ((flags & Flag.ifMatch) === 0) return { ifMatch: flags & Flag.ifMatchAny ? '*' : undefined, ifNoneMatch }
-  return {
-    ifMatch: Array.from({ length: reader.u8() }, () => readBallot(reader)),
-    ifNoneMatch,
-  }
+  const ifMatch: Ballot[] = []
+  for (let left = reader.u8(); left > 0; left--) ifMatch.push(readBallot(reader))
+  return { ifMatch, ifNoneMatch }
 }

@@ -8,14 +8,15 @@ import { FrameKind } from '../../../src/engine/frames/frame.ts'
 import { FrameReader } from '../../../src/engine/frames/packet.ts'
 import { RequestFlag, RequestFrame } from '../../../src/engine/frames/request-frame.ts'
 import type { ResponseFrame } from '../../../src/engine/frames/response-frame.ts'
-import { emptyRecord } from '../../../src/engine/storage/portable-record.ts'
+import { decodeSet, emptyRecord } from '../../../src/engine/storage/portable-record.ts'
 import { RecordCursor } from '../../../src/engine/storage/record-cursor.ts'
 import { ControlWord } from '../../../src/engine/storage/shard-memory.ts'
 import { partitionOfKey } from '../../../src/model/slots.ts'
 import { ContentTypes } from '../../../src/model/versions/content-types.ts'
 import { fieldIncrement, noEdit } from '../../../src/model/versions/merging/edit.ts'
 import { encodeEdit } from '../../../src/model/versions/merging/edit-codec.ts'
-import { bareMutation, type Mutation } from '../../../src/model/versions/mutation.ts'
+import { bareMutation, type Condition, type Mutation } from '../../../src/model/versions/mutation.ts'
+import { etagOfText, metadataEtag } from '../../../src/model/versions/strong/key-metadata.ts'
 import type { Writer } from '../../../src/model/versions/strong/request-codec.ts'
 import { operationOf, putOf, requestOf, writerOf } from '../../model/versions/strong/requests.ts'
 import { expectCoverage } from '../../runner/quotas.ts'
@@ -197,11 +198,23 @@ class Draws {
   #apply(key: string, term: number): RequestFrame {
     const random = this.#random
     const kind = random.pick(['put', 'put', 'delete', 'increment', 'increment', 'get'] as const)
-    const operation = operationOf(kind, key, kind === 'put' || kind === 'increment' ? this.#content() : {})
+    const condition = kind !== 'get' && random.chance(1, 3) ? this.#condition(key) : undefined
+    const content = kind === 'put' || kind === 'increment' ? this.#content() : {}
+    const operation = operationOf(kind, key, { ...content, condition })
     // A transaction leaves a mark in the key metadata. Only a single node writes its keys at once.
     const operations = term === 0 && random.chance(1, 10) ? [operation, putOf('{alone}d', '1')] : [operation]
     const flags = random.chance(7, 8) ? RequestFlag.prepared : 0
     return applyEntry({ writer: this.#writer(), operations }, { ...strong, term, flags })
+  }
+
+  /** Also draws the ETag of a deleted or expired value, which must not match. */
+  #condition(key: string): Condition {
+    const record = this.#own.portable(entryOf(FrameKind.read, toBytes(key), noBytes, strong))
+    const set = decodeSet(record, 0, record.length, () => 0)
+    const other = { term: 0, sequence: 1 }
+    const etag = typeof set === 'string' || set.metadata === undefined ? other : metadataEtag(set.metadata, 0)
+    const ifMatch = this.#random.pick<Condition['ifMatch']>([undefined, '*', [etag], [other, etag], [other], []])
+    return { ifMatch, ifNoneMatch: ifMatch === undefined || this.#random.chance(1, 10) }
   }
 
   #writer(): Writer | undefined {
@@ -293,6 +306,19 @@ test('KeyWriter: common entries are applied in place', () => {
     )
     assertReplicated('write', () => writeEntry(toBytes('{shared}'), nowMs, { ...parts, isBlind: true }))
   }
+})
+
+test('KeyWriter: a write whose condition holds is applied in place', () => {
+  const node = new Node(0)
+  const put = (condition: Condition): boolean => {
+    node.run(applyEntry(requestOf(operationOf('put', '{alone}', { operand: toBytes('1'), condition })), strong))
+    return node.wasInPlace
+  }
+  const absent = { ifMatch: undefined, ifNoneMatch: true }
+  assert.deepEqual([put(absent), put(absent)], [true, false])
+  const etag = etagOfText(node.fixture.get(toBytes('{alone}'), strongBucket).etag!)!
+  const unchanged = { ifMatch: [etag], ifNoneMatch: false }
+  assert.deepEqual([put(unchanged), put(unchanged)], [true, false])
 })
 
 test('KeyWriter: a counter that is incremented in place keeps its expiry', () => {

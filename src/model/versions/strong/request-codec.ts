@@ -38,7 +38,7 @@ import { BucketLimits, Limits } from '../../../config.ts'
 import { type Ballot, ballotBytes, readBallot, writeBallot } from '../ballot.ts'
 import { DefaultType } from '../content-types.ts'
 import { type Content, type Mutation, MutationKinds } from '../mutation.ts'
-import { decodeMutation, isBareMutation, mutationBytes, writeMutation } from '../mutation-codec.ts'
+import { decodeMutation, mutationBytes, writeMutation } from '../mutation-codec.ts'
 import { metadataHeadBytes } from '../version-set.ts'
 import { decodeKeyMetadata, encodeKeyMetadata, type KeyMetadata, timeMsMax } from './key-metadata.ts'
 import type { SlotLock } from './slot-locks.ts'
@@ -305,14 +305,11 @@ export function loadWriter(
   )
 }
 
-/** Returns whether a request has one mutation without optional parts, and no flag but `writer`. */
-export function isBareRequest(u8: Uint8Array, i32: Int32Array, at: number, bytes: number): boolean {
+/** Returns whether a request has one mutation, and no flag but `writer`. */
+export function hasOneMutation(i32: Int32Array, at: number, bytes: number): boolean {
   const rest = bytes - RequestAt.mutation
   return (
-    rest > 0 &&
-    i32[(at + RequestAt.mutationBytes) >>> 2] === rest &&
-    (i32[at >>> 2]! & ~StepRequestFlag.writer) === 0 &&
-    isBareMutation(u8, i32, firstMutationAt(at), rest)
+    rest > 0 && i32[(at + RequestAt.mutationBytes) >>> 2] === rest && (i32[at >>> 2]! & ~StepRequestFlag.writer) === 0
   )
 }
 

@@ -385,7 +385,7 @@ function hasExpired({ expiresAtMs }: Content, nowMs: number): boolean {
 }
 
 /** Whether a key matches a precondition. `etag` is undefined if the key has no value. */
-function matches(condition: Condition | undefined, etag: Ballot | undefined): boolean {
+export function matches(condition: Condition | undefined, etag: Ballot | undefined): boolean {
   if (condition === undefined) return true
   const { ifMatch, ifNoneMatch } = condition
   if (etag === undefined) return ifMatch === undefined
