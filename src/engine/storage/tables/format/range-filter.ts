@@ -114,11 +114,6 @@ export class RangeProbe {
     this.#prefixBytes = filteredPrefixBytes(bounds)
   }
 
-  /** Whether the prefix that filters are asked for ends with a delimiter. */
-  get isDelimited(): boolean {
-    return this.#prefixBytes > 0 && isDelimiter(this.#bounds.low[this.#prefixBytes - 1]!)
-  }
-
   /** Returns the hash of the range's prefix in a partition. Valid until the next call. */
   hashIn(partition: number): KeyHash {
     if (partition !== this.#hashedPartition) {
