@@ -53,9 +53,9 @@ async function readPlainly({ ready, redisPort }: ServerProcess): Promise<void> {
 async function readAtomically({ ready, redisPort }: ServerProcess): Promise<void> {
   const get = (key: string) => ({ op: 'get', key })
   const put = (key: string) => ({ op: 'put', key: `{${key}}small`, value: '1' })
-  await burst(ready.port, 500, (key) => post('transaction/strong', get(key)))
-  await burst(ready.port, 500, (key) => post('transaction/strong', get(key), put(key)))
-  await burst(ready.port, 500, (key) => post('batch/strong', get(key)))
+  await burst(ready.port, 500, (key) => post('transaction/db0', get(key)))
+  await burst(ready.port, 500, (key) => post('transaction/db0', get(key), put(key)))
+  await burst(ready.port, 500, (key) => post('batch/db0', get(key)))
   await burst(redisPort, 500, (key) => commands(`WATCH ${key}`, 'MULTI', `GET ${key}`, `GET {${key}}small`, 'EXEC'))
   await burst(redisPort, 500, (key) => commands(`EVAL return(redis.call('GET',KEYS[1])) 1 ${key}`))
 }
