@@ -132,14 +132,14 @@ test('An MSET of which nothing was written may be sent again', async () => {
   await using harness = await RedisHarness.start()
   harness.bucket.nonAtomicMulti = true
   using client = await harness.connect()
-  harness.router.runCommandSequence = (_bucket, _request, done) => done(new SunwiseError('OVERLOADED', 'No'), undefined)
+  harness.router.mutate = (_bucket, _write, done) => done(new SunwiseError('OVERLOADED', 'No'), undefined)
   assert.match(JSON.stringify(await client.call('MSET', 'a', 1, 'b', 2)), /TRYAGAIN/)
 })
 
 for (const [method, ...args] of [
   ['mutate', 'SET', 'k', value],
   ['runCommandSequence', 'APPEND', 'k', value],
-  ['runCommandSequence', 'MSET', 'a', '1', 'b', '2'],
+  ['mutate', 'MSET', 'a', '1', 'b', '2'],
   ['get', 'GET', 'k'],
 ] as const) {
   test(`The wait of ${args[0]} counts against its time limit, and not against the next command's`, async (t) => {
