@@ -16,7 +16,7 @@ import { Limits } from '../../config.ts'
 import type { Arena } from '../storage/memory/arena.ts'
 import type { HashIndex } from '../storage/memory/hash-index.ts'
 import { filterLineBytes, filterLines, filterSeed } from '../storage/tables/format/bloom-filter.ts'
-import { delimitersMax, isDelimiter } from '../storage/tables/format/range-filter.ts'
+import { afterDelimiter, delimitersMax } from '../storage/tables/format/range-filter.ts'
 
 /** Most keys add one prefix that is new to their partition, and none adds more than three. */
 const bitsPerKey = 16
@@ -30,11 +30,7 @@ export const delimited = 0
 /** Returns the length of the longest start of a prefix that the delimited filter has, or 0. */
 export function delimitedBytesOf(prefix: Uint8Array): number {
   let bytes = 0
-  for (let at = 0, delimiters = 0; at < prefix.length && delimiters < delimitersMax; at++) {
-    if (!isDelimiter(prefix[at]!)) continue
-    delimiters++
-    bytes = at + 1
-  }
+  for (let count = 0; count < delimitersMax; count++) bytes = afterDelimiter(prefix, bytes, prefix.length) || bytes
   return bytes
 }
 
@@ -94,10 +90,10 @@ export class PrefixFilter {
       if (start + this.prefixBytes <= end) this.#addPrefix(partition, bucketId, u8, start, start + this.prefixBytes)
       return
     }
-    for (let at = start, delimiters = 0; at < end && delimiters < delimitersMax; at++) {
-      if (!isDelimiter(u8[at]!)) continue
-      delimiters++
-      this.#addPrefix(partition, bucketId, u8, start, at + 1)
+    for (let prefixEnd = start, count = 0; count < delimitersMax; count++) {
+      prefixEnd = afterDelimiter(u8, prefixEnd, end)
+      if (prefixEnd === 0) return
+      this.#addPrefix(partition, bucketId, u8, start, prefixEnd)
     }
   }
 

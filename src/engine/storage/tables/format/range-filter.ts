@@ -23,7 +23,13 @@ export type KeyBounds = { readonly low: Uint8Array; readonly high: Uint8Array | 
 
 /** Each distinct prefix takes as much memory in the filter as a key. */
 export const delimitersMax = 3
-export const isDelimiter = (byte: number): boolean => byte === 0x3a || byte === 0x2f
+const isDelimiter = (byte: number): boolean => byte === 0x3a || byte === 0x2f
+
+/** Returns the position after the first delimiter in `u8[start, end)`, or 0 if there is none. */
+export function afterDelimiter(u8: Uint8Array, start: number, end: number): number {
+  for (let at = start; at < end; at++) if (isDelimiter(u8[at]!)) return at + 1
+  return 0
+}
 
 /** Sets `hash` to that of the prefix `u8[start, end)`. It must have the seed `filterSeed`. */
 export function hashPrefix(
