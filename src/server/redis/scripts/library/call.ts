@@ -10,7 +10,7 @@ export type CReplacement = (call: Call, original: CFunction) => number
 /** What a replacement can use of its sandbox. */
 export type Runtime = {
   readonly heap: Heap
-  /** Returns a function of the library, such as `string.format`, as the engine has it. */
+  /** Returns the built-in implementation of a library function, such as `string.format`. */
   original(path: string): CFunction
   /** Creates a Lua string. It must be put on the stack before Lua allocates anything else. */
   newString(call: Call, text: string): LuaValue
