@@ -24,7 +24,7 @@ const threads = [
   'node/shard-main',
   'node/embedded/embedded-node',
   'threads/job-worker',
-  'server/redis/scripts/script-worker',
+  'server/redis/scripts/script-main',
 ]
 
 rmSync(dist, { recursive: true, force: true })

@@ -27,6 +27,11 @@ export class BatchProgress {
 
   // For the serving thread.
 
+  /** Call it before each batch, while the script thread is idle. */
+  reset(): void {
+    Atomics.store(this.words, Word.task, 0)
+  }
+
   /** Differs for each job of the batch. */
   get position(): number {
     return Atomics.load(this.words, Word.position)

@@ -46,10 +46,11 @@ declare const WebAssembly: {
   Instance: new <Exported>(module: object, imports: object) => { readonly exports: Exported }
 }
 
+const unusedStackBytes = 64 * 1024
 /**
- * Size of the stack that replaces the package's own. That one has 64 KiB, and overwrites static
- * data when a deeply nested script overflows it. Lua limits the nesting of C calls to 200, and of
- * `cjson` to 8,000. Together those take less than 2 MiB.
+ * Size of the stack that replaces the package's own, which overwrites static data when a deeply
+ * nested script overflows it. Lua limits the nesting of C calls to 200, and of `cjson` to 8,000.
+ * Together those take less than 2 MiB.
  */
 const stackBytes = 4 * 1024 * 1024
 /** Maximum size of the heap behind the stack in a snapshot. Every run copies it. */
@@ -78,8 +79,9 @@ const exporter = new WebAssembly.Module(
   Buffer.from('0061736d01000000 010601 60017f017f 020701 016d01660000 070501 01660000'.replaceAll(' ', ''), 'hex'),
 )
 
-/** The memory below and above the stack. */
-type Snapshot = readonly [Uint8Array, Uint8Array]
+/** The memory apart from the two stacks. */
+type Snapshot = readonly { readonly address: number; readonly bytes: Uint8Array }[]
+type Range = readonly [start: number, end: number]
 
 /** What a run can call. */
 type Host = { call(args: Args): ReplyValue; onSetResp(version: number): void }
@@ -97,6 +99,8 @@ export class Sandbox {
   readonly #heap: Heap
   readonly #metatable: LuaValue
   readonly #stackTop: number
+  /** The static data, and Lua's initial state. */
+  readonly #belowStack: readonly Range[]
   /** Address of the variable in which the allocator keeps the end of the heap. */
   readonly #heapEndAt: number
   /** The state after the setup, and the state from which each run starts. */
@@ -144,7 +148,14 @@ export class Sandbox {
     this.#heapEndAt = 4 * staticData.indexOf(Math.max(...changed))
     // Compiled C code expects a stack that is aligned to 16 bytes.
     this.#stackTop = (stack + stackBytes) & ~15
-    this.#initial = this.#snapshot = this.#takeSnapshot(stack)
+    const staticEnd = staticData.byteLength - unusedStackBytes
+    // The setup has not used the far end of the package's stack.
+    if (this.#view(staticEnd, 1024).some(Boolean)) unexpectedLayout()
+    this.#belowStack = [
+      [0, staticEnd],
+      [staticData.byteLength, stack],
+    ]
+    this.#initial = this.#snapshot = this.#takeSnapshot()
   }
 
   /**
@@ -173,7 +184,7 @@ export class Sandbox {
   keep(code: string, args: Args): boolean {
     try {
       const isKept = this.#runWith(code, [], args) === 'kept' && this.#usedHeapBytes <= keptHeapBytesMax
-      if (isKept) this.#snapshot = this.#takeSnapshot(this.#initial[0].length)
+      if (isKept) this.#snapshot = this.#takeSnapshot()
       return isKept
     } finally {
       this.#restore()
@@ -190,13 +201,13 @@ export class Sandbox {
     return this.#memory.readUInt32LE(this.#heapEndAt) - this.#stackTop
   }
 
-  #takeSnapshot(stackStart: number): Snapshot {
-    return [this.#view(0, stackStart).slice(), this.#view(this.#stackTop, this.#usedHeapBytes).slice()]
+  #takeSnapshot(): Snapshot {
+    const ranges: Range[] = [...this.#belowStack, [this.#stackTop, this.#stackTop + this.#usedHeapBytes]]
+    return ranges.map(([address, end]) => ({ address, bytes: this.#view(address, end - address).slice() }))
   }
 
   #restore(): void {
-    this.#memory.set(this.#snapshot[0])
-    this.#memory.set(this.#snapshot[1], this.#stackTop)
+    for (const { address, bytes } of this.#snapshot) this.#memory.set(bytes, address)
   }
 
   #runWith(code: string, keys: Args, args: Args): string {

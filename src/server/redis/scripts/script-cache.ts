@@ -24,8 +24,13 @@ import { isSha, type Script, scriptOf } from './script.ts'
 
 type Operation = 'add' | 'clear' | 'locate' | 'fetch'
 
-/** `isShared`: the script was sent to all caches, so SCRIPT LOAD need not send it again. */
-type Entry = { readonly script: Script; readonly isShared: boolean }
+type Entry = {
+  readonly script: Script
+  /** Whether the script was sent to all caches, so that SCRIPT LOAD need not send it again. */
+  readonly isShared: boolean
+  /** The number of scripts that the cache had taken when this entry was set. */
+  readonly additions: number
+}
 
 const overheadBytes = 256
 
@@ -36,6 +41,7 @@ export class ScriptCache {
     RedisLimits.scriptCacheBytesMax,
     ({ script }) => overheadBytes + script.shebang.length + script.body.length,
   )
+  #additions = 0
 
   constructor(broadcasts: Broadcasts) {
     this.#broadcasts = broadcasts
@@ -46,8 +52,9 @@ export class ScriptCache {
 
   find(user: string, sha: string): Script | undefined {
     const entry = this.#entries.get(user, sha)
-    // Setting the entry again makes it the newest, so a script in use is evicted last.
-    if (entry !== undefined) this.#entries.set(user, sha, entry)
+    // Setting the entry again makes it the newest, so a script in use is evicted last. That costs
+    // about as much as a short script, and only an addition evicts, so once between two is enough.
+    if (entry !== undefined && entry.additions < this.#additions) this.#set(user, entry.script, entry.isShared)
     return entry?.script
   }
 
@@ -56,7 +63,7 @@ export class ScriptCache {
   }
 
   add(user: string, script: Script): void {
-    if (this.find(user, script.sha) === undefined) this.#entries.set(user, script.sha, { script, isShared: false })
+    if (this.find(user, script.sha) === undefined) this.#insert(user, script, false)
   }
 
   remove(user: string, sha: string): void {
@@ -121,10 +128,18 @@ export class ScriptCache {
     }
   }
 
+  #insert(user: string, script: Script, isShared: boolean): void {
+    this.#additions++
+    this.#set(user, script, isShared)
+  }
+
+  #set(user: string, script: Script, isShared: boolean): void {
+    this.#entries.set(user, script.sha, { script, isShared, additions: this.#additions })
+  }
+
   #addShared(user: string, text: string): void {
     try {
-      const script = scriptOf(text)
-      this.#entries.set(user, script.sha, { script, isShared: true })
+      this.#insert(user, scriptOf(text), true)
     } catch (thrown) {
       // Ignore an invalid script from another node, because an exception here would crash this
       // thread.

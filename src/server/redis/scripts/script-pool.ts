@@ -5,25 +5,22 @@
  * runs too long is terminated. The script's time is counted in timer ticks instead of by the clock.
  * Otherwise a pause of the process would make a fast script exceed its limit.
  */
-import type { Piscina } from 'piscina'
 import { SunwiseError } from '../../../base/errors.ts'
 import { Limits, RedisLimits } from '../../../config.ts'
-import { moduleUrl, workerOptions } from '../../../os/worker-options.ts'
 import { BatchProgress, batchMsMax } from './batch-progress.ts'
+import { type ScriptThread, ScriptThreads } from './script-threads.ts'
 import type { Missing, ScriptTask, TaskResult } from './task.ts'
 
 /** The index of the job that ran too long. The results of all jobs of its task are lost. */
 export type Stopped = { readonly stopped: number }
-/** The error says that no thread took the task in time, or that its thread has failed. */
+/** The error says that the task's thread has failed, or has not responded. */
 export type TaskOutcome = TaskResult | Missing | Stopped | SunwiseError
 
 /** The tick of a batch that has been cut, and only has to keep its time limit. */
 const slowTickMs = 50
-/** All threads but one end after this time without a script. */
-const idleMs = 10_000
 
 export class ScriptPool {
-  #threads: Promise<Piscina> | undefined
+  readonly #threads = new ScriptThreads()
   #started: Promise<unknown> | undefined
 
   /** Resolves when a thread has loaded Lua, so that no slot is locked while Lua loads. */
@@ -40,10 +37,15 @@ export class ScriptPool {
    * `onCut` then gets its index at once, so that the caller can give the others to another thread.
    */
   async run(tasks: readonly ScriptTask[], onCut?: (kept: number) => void): Promise<(TaskOutcome | undefined)[]> {
-    this.#threads ??= makePool()
-    const threads = await this.#threads
-    const progress = new BatchProgress()
-    const abort = new AbortController()
+    let thread: ScriptThread
+    try {
+      thread = await this.#threads.borrow()
+    } catch (cause) {
+      this.#started = undefined
+      return [threadFailure(cause)]
+    }
+    const { progress } = thread
+    let isStopped = false
     let tickMs = batchMsMax
     let position = 0
     let positionMs = 0
@@ -52,9 +54,10 @@ export class ScriptPool {
       const before = position
       position = progress.position
       positionMs = (position === before ? positionMs : 0) + tickMs
-      // While no job runs, as when the batch waits for a thread, the longer limit of a request applies.
+      // While no job runs, as when an engine is created, the longer limit of a request applies.
       const isRunning = BatchProgress.jobAt(position) !== undefined
-      if (positionMs > (isRunning ? RedisLimits.scriptMsMax : Limits.timeoutMsDefault)) return abort.abort()
+      isStopped = positionMs > (isRunning ? RedisLimits.scriptMsMax : Limits.timeoutMsDefault)
+      if (isStopped) return thread.end()
       if (isRunning && position === before && kept === undefined) {
         kept = progress.cut()
         tickMs = slowTickMs
@@ -64,41 +67,28 @@ export class ScriptPool {
     }
     let timer = setTimeout(tick, tickMs)
     try {
-      const batch = { tasks, progress: progress.words }
-      const outcomes: (TaskResult | Missing)[] = await threads.run(batch, { name: 'runBatch', signal: abort.signal })
+      const outcomes = await thread.run(tasks)
       return kept === undefined ? outcomes : only(kept, outcomes[kept]!)
     } catch (cause) {
       // The failed thread may have been the only one, so `start` must wait for a new thread.
       this.#started = undefined
-      return only(kept ?? progress.cut(), failureOf(abort.signal.aborted, BatchProgress.jobAt(position), cause))
+      // The replacement loads Lua before the next script needs it. If it fails, that script starts another.
+      if (isStopped) this.start().catch(() => {})
+      return only(kept ?? progress.cut(), isStopped ? stopAt(position) : threadFailure(cause))
     } finally {
       clearTimeout(timer)
+      this.#threads.giveBack(thread)
     }
   }
 }
 
 const only = (index: number, outcome: TaskOutcome): (TaskOutcome | undefined)[] => [...Array(index), outcome]
 
-function failureOf(isAborted: boolean, job: number | undefined, cause: unknown): TaskOutcome {
-  if (!isAborted) return new SunwiseError('INTERNAL', 'The thread of the script has failed', { outcome: 'none', cause })
-  if (job !== undefined) return { stopped: job }
-  return new SunwiseError('OVERLOADED', 'No thread was free for the script; try again')
-}
+const threadFailure = (cause: unknown): SunwiseError =>
+  new SunwiseError('INTERNAL', 'The thread of the script has failed', { outcome: 'none', cause })
 
-async function makePool(): Promise<Piscina> {
-  const { Piscina } = await import('piscina')
-  const pool = new Piscina({
-    filename: moduleUrl('script-worker', import.meta.url).href,
-    name: 'runBatch',
-    ...workerOptions(),
-    minThreads: 1,
-    maxThreads: RedisLimits.scriptThreadsMax,
-    idleTimeout: idleMs,
-    resourceLimits: { maxYoungGenerationSizeMb: 4, maxOldGenerationSizeMb: 256 },
-  })
-  // The pool emits this error if a thread cannot start, and an unhandled one would crash the
-  // serving thread. It is safe to ignore: the next task starts another thread, and waiting tasks
-  // have a deadline.
-  pool.on('error', () => {})
-  return pool
+function stopAt(position: number): TaskOutcome {
+  const stopped = BatchProgress.jobAt(position)
+  if (stopped !== undefined) return { stopped }
+  return new SunwiseError('OVERLOADED', 'The thread for the script did not respond in time; try again')
 }

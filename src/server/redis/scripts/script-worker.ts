@@ -1,6 +1,6 @@
 /**
- * The entry point of a thread of the script pool (script-pool.ts). It runs the jobs of a task on a
- * copy of their keys, and returns their replies and changes. It never accesses the store.
+ * The work of a thread of the script pool (script-pool.ts). It runs the jobs of a task on a copy of
+ * their keys, and returns their replies and changes. It never accesses the store.
  *
  * A job is one EVAL, or one EXEC with scripts. An engine is an instance of Lua. It serves only one
  * owner, which is a user in a bucket, because its memory may keep the data of earlier scripts.
@@ -16,10 +16,10 @@ import { tooMuchWork } from '../../../model/redis/work.ts'
 import type { Content } from '../../../model/versions/mutation.ts'
 import { countDropped } from '../../../os/free-memory.ts'
 import { countCopied } from '../../../os/garbage.ts'
-import { BatchProgress, batchMsMax } from './batch-progress.ts'
+import { type BatchProgress, batchMsMax } from './batch-progress.ts'
 import { Engine } from './engine.ts'
 import { type JobOutput, MissingKeys, ScriptCommands } from './script-commands.ts'
-import type { Batch, Job, JobReply, Missing, ScriptJobResult, ScriptTask, TaskResult } from './task.ts'
+import type { Job, JobReply, Missing, ScriptJobResult, ScriptTask, TaskResult } from './task.ts'
 
 /**
  * A task begins no further job after this time or this much output, because the slot of its keys
@@ -41,8 +41,7 @@ let latestOwner: string | undefined
 const seedFrom = (random: SeededRandom): number => random.below(2 ** 16) * 2 ** 32 + random.u32()
 
 /** Returns the outcomes of the first tasks, at least one. */
-export function runBatch({ tasks, progress: words }: Batch): (TaskResult | Missing)[] {
-  const progress = new BatchProgress(words)
+export function runBatch(tasks: readonly ScriptTask[], progress: BatchProgress): (TaskResult | Missing)[] {
   const outcomes: (TaskResult | Missing)[] = []
   const untilMs = performance.now() + batchMsMax
   for (const [index, task] of tasks.entries()) {

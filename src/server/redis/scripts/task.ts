@@ -50,9 +50,6 @@ export type ScriptTask = {
   readonly ttlMs?: number | undefined
 }
 
-/** Tasks that one thread runs one after another. `progress` is the memory of a `BatchProgress`. */
-export type Batch = { readonly tasks: readonly ScriptTask[]; readonly progress: Int32Array }
-
 /** An error, or any other reply as binary text in RESP. Text is cheaper to clone than bytes. */
 export type JobReply = string | ErrorReply
 

@@ -42,7 +42,7 @@ function run(owner: string, source: string, value = '', access: ScriptCall['acce
   const content = { value: Buffer.from(value), contentType: 'text/plain', expiresAtMs: 0 }
   const jobs = [{ version: 2, calls: [{ script: scriptOf(source), keys: ['key'], args: [], access }] }] as const
   const task = { owner, jobs, contents: new Map([['key', content]]), seed: 1, nowMs: 0, valueBytesMax: 99 }
-  return runBatch({ tasks: [task], progress: new BatchProgress().words })[0]!
+  return runBatch([task], new BatchProgress())[0]!
 }
 
 const scratch = 32 * 1024 * 1024
