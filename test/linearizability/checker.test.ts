@@ -325,6 +325,17 @@ describe('the linearizability checker', () => {
     assert.notEqual(checkLinearizable(historyWith('32'), { stepsMax: 5000 }).kind, 'linearizable')
   })
 
+  it('needs few steps for a recent unknown put among many unknown transfers', () => {
+    const transfers = ['ab', 'ba', 'ac', 'ca', 'bc', 'cb'].map(([from, to]) => [add(-1, from), add(1, to)])
+    const history = [
+      ...Array.from({ length: 48 }, (_, index) => call(0, 1, transfers[index % 6]!, unknown)),
+      call(2, 3, [put('100'), put('-100', { key: 'b' })], unknown),
+      ...transfers.slice(2).map((transfer) => call(4, 5, transfer, unknown)),
+      call(6, 7, [get('a'), get('b')], [{ value: '100' }, { value: '-100' }]),
+    ]
+    assert.equal(checkLinearizable(history, { stepsMax: 1000 }).kind, 'linearizable')
+  })
+
   it('needs few steps for a slow write that must follow a much later one with a lower ETag', () => {
     const counted = Array.from({ length: 30 }, (_, index) => index + 1).flatMap((total) => [
       call(10 * total, 10 * total + 1, add(1, 'b'), unknown),

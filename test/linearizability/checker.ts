@@ -268,13 +268,13 @@ type Attempt = { readonly select: (calls: readonly Entry[]) => readonly Entry[];
 /**
  * The unknown calls to build chains from, in turn. The last attempt tries all chains. Most unknown
  * calls take effect soon or never, so the latest ones come first. A gap in a counter mostly needs
- * increments alone. Those of an existing value have the same effect whatever their expiry, so one
- * choice among them is tried before all their subsets.
+ * increments alone, but their chains can be too many to exhaust. Those of an existing value have the
+ * same effect whatever their expiry, so one choice among them is tried before all their subsets.
  */
 const attempts: readonly Attempt[] = [
   { select: (calls) => calls.slice(-2), ignoresExpiry: false },
-  { select: (calls) => calls.filter(onlyIncrements), ignoresExpiry: true },
   { select: (calls) => calls.slice(-5), ignoresExpiry: false },
+  { select: (calls) => calls.filter(onlyIncrements), ignoresExpiry: true },
   { select: (calls) => calls, ignoresExpiry: true },
   { select: (calls) => calls, ignoresExpiry: false },
 ]
