@@ -18,7 +18,7 @@ export type HttpCall = {
   readonly isRead: boolean
   /** Whether a write may be sent again after an unknown outcome, as a numbered one may. */
   readonly isRepeatable?: boolean | undefined
-  /** Marks a request for one key. Only these may share a connection with others. */
+  /** Marks a request for the value of one key. Only these may share a connection with others. */
   readonly isPipelined?: boolean
   /**
    * Whether the route takes the parameters `timeout` and, for writes, `repeat`. Each attempt then
@@ -30,7 +30,7 @@ export type HttpCall = {
   /** The bucket of a write of one key. Writes are ordered only within a bucket. */
   readonly bucket?: string
   /** The bucket and the level of a pipelined request. Requests of one group tend to hang together. */
-  readonly group?: string
+  readonly group?: string | undefined
   /** Whether a write needs no order among other such writes of its key, as an increment. */
   readonly commutes?: boolean
   /** Whether the request tests if a server responds. It gets a new connection. */

@@ -3,8 +3,9 @@
  *
  * Responses come in the order of the requests, so a slow request delays all that follow it.
  * Therefore gets share connections only with gets, and puts and deletes only with each other. Every
- * other request has a connection to itself, and so has a large value. A connection whose oldest
- * request is late takes no new ones. Neither reads nor the other requests can take all connections.
+ * other request has a connection to itself, and so has a large value. A transaction that only
+ * checks keys and gets one counts as a get. A connection whose oldest request is late takes no new
+ * ones. Neither reads nor the other requests can take all connections.
  *
  * While a node hangs, so do all requests with `w: 'all'`, and others must not queue behind them. So
  * each **group**, which is a bucket and a level, prefers connections of its own, and no group that
@@ -83,6 +84,8 @@ export class Endpoint {
   depth: number | undefined = undefined
   /** When the server is asked for `depth` again. */
   depthDueAtMs = 0
+  /** Whether that includes transactions that only read. */
+  #pipelinesSnapshots = false
   /** Until when the server is believed to lack a quorum, and for which partitions. Undefined means all. */
   #noQuorumUntilMs = 0
   #noQuorumIn: ReadonlySet<unknown> | undefined
@@ -179,6 +182,7 @@ export class Endpoint {
     if (isProbe) this.#sendProbe(attempt)
     else if (isPipelined !== true || (body !== undefined && body.length > pipelinedBodyBytesMax))
       this.#enqueue(attempt, this.#others)
+    else if (isRead && body !== undefined && !this.#pipelinesSnapshots) this.#enqueue(attempt, this.#others)
     else this.#enqueue(attempt, isRead ? this.#gets : this.#writes)
   }
 
@@ -209,7 +213,9 @@ export class Endpoint {
   learnDepth(response: HttpResponse | undefined): void {
     if (response === undefined) this.depth ??= 1
     else {
-      const offered = /\bpipeline=([1-9]\d*)/.exec(response.header('keep-alive') ?? '')?.[1] ?? 1
+      const keepAlive = response.header('keep-alive') ?? ''
+      const offered = /\bpipeline=([1-9]\d*)/.exec(keepAlive)?.[1] ?? 1
+      this.#pipelinesSnapshots = keepAlive.includes('snapshots=1')
       this.depth = response.header('connection') === 'keep-alive' ? Math.min(pipelineMax.requests, Number(offered)) : 1
     }
     this.#schedule()

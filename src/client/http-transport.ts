@@ -5,6 +5,7 @@ import { plainETag } from '../base/etag.ts'
 import { pooledCopyOf } from '../base/memory/byte-pool.ts'
 import { decodeIncrement } from '../model/versions/counter.ts'
 import { writeKinds } from '../model/write-kinds.ts'
+import type { RequestLimits } from './api/back-pressure/time-limit.ts'
 import { bucketSegment, keyTarget, keyToBytes } from './api/key-bytes.ts'
 import type { BatchOptions, GetOptions, Key } from './api/store.ts'
 import { keyToOwnBytes } from './api/to-bytes.ts'
@@ -24,7 +25,7 @@ import type {
   WriteKind,
   WriteRequest,
 } from './api/transport.ts'
-import { isReadOnly } from './api/transport.ts'
+import { isReadOnly, unchanged } from './api/transport.ts'
 import { BatchRun, committedIn, rowOf } from './batch-run.ts'
 import type { CallHeaders, HttpCall } from './call.ts'
 import { eventsIn } from './event-stream.ts'
@@ -148,7 +149,13 @@ export class HttpTransport implements Transport {
   }
 
   async transaction(operations: readonly OperationOrCheck[], request: TransactionRequest): Promise<Committed> {
+    if (operations.length === 1 && operations[0]!.op === 'get' && request.idempotencyKey === undefined) {
+      const response = await this.#linearizableGet(operations[0]!.key, request)
+      if (response !== undefined) return [{ op: 'get', response }]
+    }
     const isRead = isReadOnly(operations)
+    // Several values could delay the responses behind them for long.
+    const isPipelined = isRead && operations.filter(({ op }) => op === 'get').length <= 1
     const path = `/v1/transaction/${bucketSegment(this.#name)}?${queryOf('transaction', request)}`
     const key = operations[0] && keyToBytes(operations[0].key)
     const number = isRead ? undefined : new NumberedWrite(this.#sender.writeNumbers, key!)
@@ -160,6 +167,8 @@ export class HttpTransport implements Transport {
         body: Buffer.from(JSON.stringify(operations.map(rowOf))),
         isRead,
         isRepeatable: true,
+        isPipelined,
+        group: isPipelined ? this.#groupOf('quorum') : undefined,
         key,
         latencyClass: 'batch',
         accepted: accepted.json,
@@ -169,6 +178,20 @@ export class HttpTransport implements Transport {
       return committedIn(response, operations, isRead)
     } finally {
       number?.close()
+    }
+  }
+
+  /**
+   * Reads the only key of a transaction. A get is just as atomic, and can share a connection. Returns
+   * undefined for a wrong key or kind of bucket, so that the transaction gets its own error.
+   */
+  async #linearizableGet(key: Key, limits: RequestLimits): Promise<KeyResponse | undefined> {
+    try {
+      const found = await this.get(key, { ...limits, r: 'quorum' }, unchanged)
+      return found.receipt.linearizable === true ? found : undefined
+    } catch (error) {
+      if (error instanceof SunwiseError && error.code === 'BAD_KEY') return undefined
+      throw error
     }
   }
 

@@ -4,6 +4,7 @@ import { test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import { createAuthority, issueCertificate } from '../../src/cli/node/certificate-authority.ts'
 import { initialSize } from '../../src/client/api/back-pressure/congestion-window.ts'
+import type { StrongBucket } from '../../src/client/api/store.ts'
 import { type Client, type ConnectOptions, connect } from '../../src/client/connect.ts'
 import { rejectsWith } from '../support/errors.ts'
 import { runProcess } from '../support/test-process.ts'
@@ -66,6 +67,31 @@ test('Client gives each request its own connection through a proxy', async () =>
     assert.equal(server.socketsUsed, 20)
     for (const request of server.requests) request.respond()
     await reads
+  }
+})
+
+test('Transactions that get one value share a connection, if the server runs them concurrently', async () => {
+  using _ = withoutMoves()
+  const cases = [
+    { offer: ', snapshots=1', op: 'get', gets: 1, sockets: 1 },
+    { offer: ', snapshots=1', op: 'get', gets: 2, sockets: 5 },
+    { offer: ', snapshots=1', op: 'delete', gets: 1, sockets: 5 },
+    { offer: '', op: 'get', gets: 1, sockets: 5 },
+  ] as const
+  for (const { offer, op, gets, sockets } of cases) {
+    await using server = await ScriptedServer.start()
+    server.readyLines = `Connection: keep-alive\r\nKeep-Alive: pipeline=256${offer}\r\n`
+    await using client = await clientOf(server)
+    server.onRequest = () => {}
+    const operations = keysOf(gets, '{t}').map((key) => ({ op, key }))
+    const bucket = client.bucket('strong') as StrongBucket
+    const calls = Promise.allSettled(
+      keysOf(5).map(() => bucket.transaction([{ key: '{t}c', ifMatch: '*' }], operations)),
+    )
+    await arrival(server, 5)
+    assert.equal(server.socketsUsed, sockets)
+    for (const request of server.requests) request.refuse('PRECONDITION_FAILED')
+    await calls
   }
 })
 

@@ -54,7 +54,8 @@ export class ResponseStream {
   /** Adds text. Returns false after sending a part. The caller then continues after `whenReady`. */
   write(text: string): boolean {
     this.pending.text(text)
-    if (this.pending.length < partBytes) return true
+    // Behind an unfinished request, the text of a transaction must wait as a whole.
+    if (this.pending.length < partBytes || this.#request.isEarly) return true
     this.flush()
     return false
   }

@@ -18,6 +18,8 @@ const head = (line: string, ...fields: string[]): string =>
   [`${line} HTTP/1.1`, 'Host: localhost', ...fields, '\r\n'].join('\r\n')
 const withBody = (line: string, body: string, ...fields: string[]): string =>
   head(line, `Content-Length: ${body.length}`, ...fields) + body
+const transaction = (body: string): string =>
+  withBody('POST /v1/transaction/strong', body, 'Content-Type: application/json')
 
 /** Makes the router apply the operations in progress later, and in random order. */
 function shuffleOperations(router: ControlledRouter, random: SeededRandom): { inFlightMax: number } {
@@ -27,7 +29,7 @@ function shuffleOperations(router: ControlledRouter, random: SeededRandom): { in
     if (random.chance(1, 2)) setImmediate(applyOne)
     else waiting.splice(random.below(waiting.length), 1)[0]!()
   }
-  for (const name of ['get', 'mutate', 'batch', 'list'] as const) {
+  for (const name of ['get', 'mutate', 'batch', 'transact', 'list'] as const) {
     const apply = router[name].bind(router) as (...parameters: unknown[]) => void
     router[name] = (...parameters: unknown[]) => {
       // The caller may reuse its buffers once the call returns.
@@ -63,6 +65,10 @@ function stepOf(model: Map<string, string>, value: string, random: SeededRandom)
   const fields = random.chance(1, 12) ? ['Connection: keep-alive, TE'] : []
   const before = model.get(key)
   const choice = random.below(24)
+  if (choice < 4) {
+    const check = JSON.stringify([{ op: 'check', key, [before ? 'ifMatch' : 'ifNoneMatch']: '*' }])
+    return { request: transaction(check), status: 200 }
+  }
   if (choice < 10) return { request: head(`GET ${target}`, ...fields), status: before ? 200 : 404, body: before }
   if (choice < 12) {
     model.delete(key)
@@ -100,6 +106,48 @@ test('Pipelined requests of one key keep their order, in every spelling and acro
   const { handedOver } = harness
   const counts = { inFlightMax: seen.inFlightMax, handedOver, fastPath: requests - handedOver }
   expectCoverage(t, counts, { inFlightMax: 3, handedOver: requests / 10, fastPath: requests / 2 })
+})
+
+test('Transactions that only read run together with other reads, but not with writes', async () => {
+  await using harness = await Harness.start()
+  harness.addStrongBucket()
+  const { router } = harness
+  const snapshot = transaction('[{"op":"get","key":"{t}a"},{"op":"check","key":"{t}b","ifNoneMatch":"*"}]')
+  const put = (key: string): string => withBody(`PUT /v1/kv/strong/${key}`, '1')
+  const groups = [
+    [snapshot, head('GET /v1/kv/strong/k'), snapshot],
+    [put('a')],
+    [put('b'), put('c')],
+    [snapshot],
+    [snapshot, snapshot],
+    [transaction('[{"op":"get","key":"{t}a"},{"op":"delete","key":"{t}b"}]')],
+    [snapshot, snapshot],
+  ]
+  router.holding = true
+  await using socket = connect(harness.port, '127.0.0.1').on('error', () => {})
+  socket.write(groups.flat().join(''))
+  for (const { length } of groups) {
+    await until('the next requests run', () => router.held.length >= length)
+    assert.equal(router.held.length, length)
+    for (const finish of router.held.splice(0)) finish()
+  }
+})
+
+test('Large responses to pipelined transactions arrive whole and in order, whichever is ready first', async () => {
+  await using harness = await Harness.start()
+  harness.addStrongBucket()
+  const values = ['a', 'b', 'c', 'd'].map((letter) => letter.repeat(100_000))
+  const bodies = values.map((value, key) => JSON.stringify([{ op: 'put', key: `k${key}`, value }]))
+  const exchange = async (requests: readonly string[]): Promise<string[]> => {
+    const enough = (text: string): boolean => responsesIn(text).responses.length === requests.length
+    return responsesIn(await harness.raw([requests.join('')], { enough })).responses.map(({ body }) => body)
+  }
+  await exchange(bodies.map(transaction))
+  const seen = shuffleOperations(harness.router, new SeededRandom(seed))
+  const keys = Array.from({ length: 12 }, (_, index) => index % values.length)
+  const responses = await exchange(keys.map((key) => transaction(`[{"op":"get","key":"k${key}"}]`)))
+  for (const [index, key] of keys.entries()) assert.ok(responses[index]!.includes(`"${values[key]}"`), `${index}`)
+  assert.ok(seen.inFlightMax > 1)
 })
 
 test('Increments of one key run together, but not with its other requests or with a condition or an opposite bound', async () => {

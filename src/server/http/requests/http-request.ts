@@ -260,7 +260,7 @@ export abstract class HttpRequest implements RecordedRequest {
   }
 
   /** Whether an earlier request of the connection has no response yet. */
-  protected get isEarly(): boolean {
+  get isEarly(): boolean {
     return false
   }
 

@@ -154,18 +154,8 @@ export function readBody(request: NodeHttpRequest, bytesMax: number, tooLarge: E
   request.allowBody()
 }
 
-/** Passes a body that has arrived whole to `sink`. Never throws. */
-export function takeBody(request: HttpRequest, body: Buffer, sink: BodySink): void {
-  try {
-    // This precedes the check for a client that has gone, so that its dropped writes are counted.
-    sink.chunk(body)
-  } catch (thrown) {
-    return thrown instanceof SunwiseError ? sink.fault(thrown) : request.crash(thrown)
-  }
-  request.unlessAbandoned(() => endBody(request, sink))
-}
-
-function endBody(request: HttpRequest, sink: BodySink): void {
+/** Tells `sink` that it has the whole body. Never throws. */
+export function endBody(request: HttpRequest, sink: BodySink): void {
   try {
     sink.end()
   } catch (thrown) {

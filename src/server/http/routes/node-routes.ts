@@ -58,8 +58,8 @@ export const nodeRoutes: readonly Route[] = [
     handle(request) {
       // Tells the client library how many requests it may pipeline. Keep-Alive is a hop-by-hop
       // header, so a proxy removes it. A client thus does not pipeline through a proxy, which would
-      // serve the requests one by one.
-      const headers = ['Keep-Alive', `pipeline=${pipelineDepthMax}`]
+      // serve the requests one by one. `snapshots`: transactions that only read run concurrently too.
+      const headers = ['Keep-Alive', `pipeline=${pipelineDepthMax}, snapshots=1`]
       const warnings = request.httpContext.health.readyWarnings?.()
       respondWithHealth(request, reasonsNotReady(request.httpContext), warnings, headers)
     },
