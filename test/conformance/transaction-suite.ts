@@ -27,6 +27,27 @@ export function transactionSuite(name: string, open: () => Promise<Store>, tier 
     })
   }
 
+  transactionTest('that polls a key lets timers run', async (strong) => {
+    const written = delay(1).then(() => strong.put('{poll}a', 1))
+    const missing = new Error('The key has no value yet')
+    const read = async (tx: Transaction): Promise<void> => {
+      if ((await tx.get('{poll}a')) === undefined) throw missing
+    }
+    let polls = 0
+    while ((await strong.transaction(read).catch((error: unknown) => error)) === missing) assert.ok(++polls < 20_000)
+    await written
+  })
+
+  transactionTest('that reads one key is refused for a wrong key or kind of bucket', async (strong, store) => {
+    const ofAvailable = ofAnyKind(store).transaction((tx) => tx.get('k'))
+    await rejectsWith(ofAvailable, 'NEEDS_STRONG_BUCKET', 'none')
+    const key = Uint8Array.of(0xff, 0xff, 0, 1)
+    await assert.rejects(
+      strong.transaction((tx) => tx.get(key)),
+      { code: 'BAD_KEY', message: /transaction failed on the key/ },
+    )
+  })
+
   transactionTest('sees its own writes, commits them together, and returns its result', async (strong) => {
     await strong.batch(['a', 'b', 'c'].map((key) => ({ op: 'put', key: `{own}${key}`, value: 5 })))
     const keys = ['a', 'b', 'c', 'd', 'e', 'f'].map((key) => `{own}${key}`)

@@ -10,6 +10,8 @@ const runsOfClock = new WeakMap<object, number>()
 
 export class SingleNode extends LocalShards {
   readonly router: Router
+  /** Returns a further router, as each thread of a real node has one. */
+  readonly createRouter: () => Router
   readonly #standalone: ReturnType<typeof standalone>
 
   constructor(options: LocalShardsOptions & { readonly clusterKey: Uint8Array; readonly durability: Durability }) {
@@ -17,12 +19,9 @@ export class SingleNode extends LocalShards {
     this.#standalone = standalone({ ...options, localShards: this }, options.clusterKey)
     const run = (runsOfClock.get(options.clock) ?? 0) + 1
     runsOfClock.set(options.clock, run)
-    this.router = new Router({
-      ...options,
-      random: new SeededRandom(`single node ${run}`),
-      localShards: this,
-      ...this.#standalone,
-    })
+    const random = new SeededRandom(`single node ${run}`)
+    this.createRouter = () => new Router({ ...options, random, localShards: this, ...this.#standalone })
+    this.router = this.createRouter()
   }
 
   override tick(): void {

@@ -212,7 +212,7 @@ export class KeyRead extends ClientRequest<ReadResponse> {
     const isValid = result instanceof ResponseFrame && sharedReplicaMap.at(frame.partition) === this.mapWord
     if (member === undefined || (isValid && this.#isEnough)) return this.onResult(result)
     if (!(result instanceof ResponseFrame)) frame.flags |= RequestFlag.hedged
-    else if (isValid && reads.record.loadBody(result) === undefined && reads.mayUseRecord())
+    else if (isValid && reads.record.loadBody(result) === undefined && reads.mayUseRecord(frame.partition))
       this.#keepOwnRecord(result.boundsIn(range))
     this.#coordinatedMs = clock.monotonicMs()
     this.#reserveMemory()
@@ -269,7 +269,7 @@ export class KeyReads {
    * that cannot be returned as they are. The read then goes on as if this thread had not found the
    * record.
    */
-  mayUseRecord(): boolean {
+  mayUseRecord(_partition: number): boolean {
     return true
   }
 
@@ -304,7 +304,7 @@ export class KeyReads {
       : 'needsShard'
     // Check the replica map again. It changes before a partition is dropped, so an unchanged word
     // proves that the read saw the partition's data.
-    if (peeked === 'found' && (sharedReplicaMap.at(partition) !== mapWord || !this.mayUseRecord()))
+    if (peeked === 'found' && (sharedReplicaMap.at(partition) !== mapWord || !this.mayUseRecord(partition)))
       peeked = 'needsShard'
     if (peeked === 'found' && isEnough) {
       const confirmation = responses.own(mapWord, this.isDurable(partition))

@@ -131,7 +131,7 @@ export class Mutations {
   }
 }
 
-function conditionOf({ ifMatch, ifNoneMatch }: WriteRequestOptions): Condition | undefined {
+export function conditionOf({ ifMatch, ifNoneMatch }: WriteRequestOptions): Condition | undefined {
   if (ifMatch === undefined && ifNoneMatch === undefined) return undefined
   return { ifMatch: parseETags(ifMatch), ifNoneMatch: ifNoneMatch === '*' }
 }

@@ -61,7 +61,7 @@ function writtenAtMs({ metadata, hasStamp, stamp }: RecordCursor): number {
 }
 
 /** Returns the total size of the values in a record. */
-function storedBytesOf({ set, cursor }: KeyRecord): number {
+export function storedBytesOf({ set, cursor }: KeyRecord): number {
   return set === undefined ? cursor.value.length : set.versions.reduce((bytes, { value }) => bytes + value.length, 0)
 }
 

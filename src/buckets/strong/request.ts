@@ -34,6 +34,7 @@ import type {
   WriteRequestOptions,
   WriteResponse,
 } from '../../model/requests.ts'
+import { partitionOfKey } from '../../model/slots.ts'
 import { bareMutation, type Condition, type Mutation, MutationKinds } from '../../model/versions/mutation.ts'
 import {
   isSuccessAt,
@@ -51,6 +52,7 @@ import type { ScanPage, ScanParts, ScanRequest } from '../router/scan.ts'
 import { checkCommandSequence, checkMajority, checkReserved, checkStrongWrite, checkTransaction } from './checks.ts'
 import { strongCombiner } from './combiner.ts'
 import { writerOf } from './idempotency.ts'
+import { readSnapshot } from './local-snapshot.ts'
 import { staleFormat, strongPage, strongReadResponse, strongWriteResponse } from './responses.ts'
 import { resultsIn, type SentRequest } from './results.ts'
 import { LinearizableGets, StrongGet } from './strong-get.ts'
@@ -81,12 +83,19 @@ class StrongRequest extends ClientRequest<unknown> implements SentRequest {
    */
   neverGrows = false
   #partition = 0
+  #isWrite = false
   #count = 0
   /** The operations whose results must have a value. */
   #withValue = none
   /** For each operation that puts a value with an expiry: that time on the monotonic clock. */
   #expiries = none
   #hasWriter = false
+  readonly #openWrites: Uint32Array
+
+  constructor(parts: RouterParts, openWrites: Uint32Array) {
+    super(parts)
+    this.#openWrites = openWrites
+  }
 
   send(bucket: ResolvedBucket, request: StepRequest, options: TransactRequestOptions, done: Callback<never>): void {
     const { clock } = this.parts
@@ -112,6 +121,8 @@ class StrongRequest extends ClientRequest<unknown> implements SentRequest {
     }
     this.#expiries = expiries ?? none
     this.#partition = frame.partition
+    this.#isWrite = frame.has(RequestFlag.changes)
+    if (this.#isWrite) this.#openWrites[this.#partition]!++
     this.#hasWriter = request.writer !== undefined
     this.#count = operations.length
     this.isRepeat = options.identity?.isRepeat === true
@@ -140,6 +151,7 @@ class StrongRequest extends ClientRequest<unknown> implements SentRequest {
   }
 
   onResult(result: ResponseFrame | SunwiseError): void {
+    if (this.#isWrite) this.#openWrites[this.#partition]!--
     if (!(result instanceof ResponseFrame)) return this.deliver(result, undefined)
     const { responses, sharedReplicaMap } = this.parts
     const setsExpiry = this.#expiries !== none
@@ -187,10 +199,12 @@ export class StrongRequests implements BucketRequests {
   readonly #requests: ClientRequestPool<StrongRequest>
   readonly #gets: KeyReads
   readonly #staleGets: KeyReads
+  /** The number of this thread's writes without a response, by partition. */
+  readonly #openWrites = new Uint32Array(Limits.partitions)
 
   constructor(parts: RouterParts) {
     this.#parts = parts
-    this.#requests = new ClientRequestPool(() => new StrongRequest(parts))
+    this.#requests = new ClientRequestPool(() => new StrongRequest(parts, this.#openWrites))
     this.#gets = new LinearizableGets(parts)
     this.#staleGets = new KeyReads(parts, staleFormat, StrongGet)
   }
@@ -265,6 +279,12 @@ export class StrongRequests implements BucketRequests {
   ): void {
     const problem = checkTransaction(bucket, requested, options)
     if (problem !== undefined) return done(problem, undefined)
+    const partition = partitionOfKey(requested[0]!.key)
+    // Only the shard can order the transaction after earlier writes that are still open.
+    if (this.#openWrites[partition] === 0) {
+      const response = readSnapshot(this.#parts, bucket, partition, requested, options)
+      if (response !== undefined) return done(undefined, response)
+    }
     const { readBytesMax, timeoutMs = Limits.timeoutMsDefault, user } = options
     // The holder of a slot lock must not wait for memory, because the reads that hold that memory
     // may wait for its lock.

@@ -5,18 +5,24 @@ import { type Confirmation, ReceiptUse } from '../../cluster/receipts.ts'
 import type { KeyRecord } from '../../engine/frames/key-record.ts'
 import { isReservedKey } from '../../engine/shard/reserved-keys.ts'
 import type { ETag, ListPage, ReadResponse, ResolvedBucket, WriteResponse } from '../../model/requests.ts'
+import type { Ballot } from '../../model/versions/ballot.ts'
 import { etagText, metadataEtag } from '../../model/versions/strong/key-metadata.ts'
 import type { StrongOperationResult } from '../../model/versions/strong/request-codec.ts'
 import { noValues } from '../router/record-view.ts'
 import type { RecordFormat, ResponseBuilder, ValueForm } from '../router/response-builder.ts'
 
 /** The ETag is the ballot of the key's last change. */
-function etagOf({ set, cursor }: KeyRecord, hasValue: boolean): ETag | undefined {
+export function etagBallotOf({ set, cursor }: KeyRecord, hasValue: boolean): Ballot | undefined {
   // A record with a single version is read through a cursor, and has no decoded `set`.
   const u8 = set === undefined ? cursor.metadata.u8 : set.metadata
   const at = set === undefined ? cursor.metadata.start : 0
   if (!hasValue || u8 === undefined) return undefined
-  return etagText(metadataEtag(u8, at))
+  return metadataEtag(u8, at)
+}
+
+function etagOf(record: KeyRecord, hasValue: boolean): ETag | undefined {
+  const ballot = etagBallotOf(record, hasValue)
+  return ballot && etagText(ballot)
 }
 
 /** For lists, and for reads that accept an old value. */

@@ -2,7 +2,8 @@
  * Reads a key of a strong bucket, on the thread that serves the client. A record is not **settled**
  * if it belongs to a transaction or its value has expired (model/versions/strong/step.ts:
  * isSettled). Such a record cannot be returned as it is. The read then becomes an `apply` request,
- * which is ordered with the key's writes.
+ * which is ordered with the key's writes. A single node knows when a transaction is complete, and
+ * needs no such request for its keys then.
  */
 
 import { noBytes } from '../../base/bytes.ts'
@@ -13,6 +14,7 @@ import { noMemoryForValue } from '../../cluster/request-errors.ts'
 import { FrameKind } from '../../engine/frames/frame.ts'
 import { digestWithTermBytes, RequestFlag, type RequestFrame } from '../../engine/frames/request-frame.ts'
 import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.ts'
+import { isBetweenPublishes } from '../../engine/storage/shard-memory.ts'
 import { bareMutation } from '../../model/versions/mutation.ts'
 import { requestBytes, writeRequest } from '../../model/versions/strong/request-codec.ts'
 import type { RouterParts } from '../router/client-request.ts'
@@ -95,8 +97,12 @@ export class LinearizableGets extends KeyReads {
     return RequestFlag.inTerm
   }
 
-  override mayUseRecord(): boolean {
-    return this.record.isSettled(this.parts.clock)
+  override mayUseRecord(partition: number): boolean {
+    const { clock, member, localShards } = this.parts
+    if (this.record.isSettled(clock)) return true
+    // A single node publishes all keys of a transaction together, so the others are visible by now.
+    const isWhole = member === undefined && isBetweenPublishes(localShards.readerOf(partition).publishVersion)
+    return isWhole && !this.record.hasExpired(clock)
   }
 
   /** A strong record is always synced before it can be seen. */

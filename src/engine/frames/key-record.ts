@@ -41,6 +41,9 @@ function hasDot({ vector, actors }: Dots, table: ActorTable, actor: number, coun
   return false
 }
 
+const hasExpiredAt = ({ expiresAtMs }: Pick<Version, 'expiresAtMs'>, clock: Clock): boolean =>
+  expiresAtMs !== 0 && expiresAtMs <= clock.epochMs()
+
 export class KeyRecord {
   /** Has the record if `set` is undefined. */
   readonly cursor = new RecordCursor()
@@ -139,9 +142,16 @@ export class KeyRecord {
   /** See model/versions/strong/step.ts: isSettled. */
   isSettled(clock: Clock): boolean {
     if (this.set !== undefined) return this.set === emptyVersionSet || isSettled(this.set, clock.epochMs())
-    const { metadata, expiresAtMs } = this.cursor
+    const { metadata } = this.cursor
     const isInTransaction = metadata.length > 0 && isInTransactionAt(metadata.u8, metadata.start)
-    return !isInTransaction && (expiresAtMs === 0 || expiresAtMs > clock.epochMs())
+    return !isInTransaction && !this.hasExpired(clock)
+  }
+
+  /** Whether any version has expired. Reads the clock only if one can. */
+  hasExpired(clock: Clock): boolean {
+    if (this.set === undefined) return hasExpiredAt(this.cursor, clock)
+    for (const version of this.set.versions) if (hasExpiredAt(version, clock)) return true
+    return false
   }
 
   /** See model/versions/strong/step.ts: termOfRecord. */

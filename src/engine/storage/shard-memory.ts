@@ -85,12 +85,20 @@ export const ControlWord = {
    */
   recoveredPosition: 160,
   syncedPosition: 162,
+  /**
+   * A seqlock for readers of several keys. It is odd while the shard thread publishes records, and
+   * after a failure of the log, whose unpublished records may appear after a restart.
+   */
+  publishVersion: 164,
   /** The shard's metrics, as 64-bit floats, from here to the end of the block. */
   metrics: 192,
 } as const
 export const controlWords = 384
 /** The words for free space stop at 2 TiB, to fit into an i32. */
 export const controlKiBMax = 0x7fff_ffff
+
+/** Whether readers at this `ControlWord.publishVersion` find all records of a step or none. */
+export const isBetweenPublishes = (version: number | undefined): boolean => version !== undefined && (version & 1) === 0
 
 export function shardMetricsOf(control: SharedArrayBuffer): Float64Array {
   return new Float64Array(control, ControlWord.metrics * 4)

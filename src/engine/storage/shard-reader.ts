@@ -41,6 +41,7 @@ export type KeyReader = Pick<
   readonly tables?: BlockLoader
   readonly isFull?: boolean
   readonly transientAdded?: number
+  readonly publishVersion?: number
   /** See PartitionFlags. */
   isResyncing?(partition: number): boolean
   isDamaged?(partition: number): boolean

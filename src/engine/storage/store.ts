@@ -624,7 +624,9 @@ export class ShardStore {
 
   #publish(through: number): void {
     if (through <= this.staged.published) return
+    Atomics.or(this.#control, ControlWord.publishVersion, 1)
     for (let ordinal = this.staged.published; ordinal < through; ordinal++) this.#publishOne(ordinal)
+    Atomics.add(this.#control, ControlWord.publishVersion, 1)
     this.staged.published = through
     this.#events.published(through)
   }
@@ -702,6 +704,7 @@ export class ShardStore {
   failAll(error: SunwiseError): void {
     const from = this.staged.published
     if (from === this.staged.end) return
+    Atomics.or(this.#control, ControlWord.publishVersion, 1)
     this.#unstage(from)
     this.#written = this.staged.end
     this.#events.failed(

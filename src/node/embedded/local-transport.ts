@@ -5,6 +5,7 @@ import { addAbortListener, removeAbortListener } from '../../client/api/abort-li
 import type { RequestLimits } from '../../client/api/back-pressure/time-limit.ts'
 import type { MaybePromise } from '../../client/api/maybe-async.ts'
 import { isTimeout } from '../../client/api/option-checks.ts'
+import { nextIteration } from '../../client/api/read-modify-write/next-iteration.ts'
 import type { FoundValues, TransportWriteResponse } from '../../client/api/results.ts'
 import type { BatchOptions, GetOptions, Key } from '../../client/api/store.ts'
 import { keyToOwnBytes } from '../../client/api/to-bytes.ts'
@@ -134,6 +135,10 @@ export class LocalTransport implements Transport {
       const timeoutSignal = timeoutSignalOf(request)
       const bucket = this.#beginRequest()
       const converted = operations.map((operation) => new RouterOperation(operation) as TransactOperation)
+      // The router may respond at once. An application that polls must still let its event loop run.
+      let isImmediate = true
+      const respond = (results: Committed): void =>
+        isImmediate ? void nextIteration().then(() => resolve(results)) : resolve(results)
       this.embedded.parts.router.transact(
         bucket,
         converted,
@@ -145,10 +150,11 @@ export class LocalTransport implements Transport {
           request,
           timeoutSignal,
           ({ results }: TransactionResponse) => results,
-          resolve,
+          respond,
           reject,
         ),
       )
+      isImmediate = false
     })
   }
 

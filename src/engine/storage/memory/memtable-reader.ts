@@ -124,6 +124,11 @@ export class MemtableReader {
     return this.#positions[ControlWord.syncedPosition / 2]!
   }
 
+  /** See `ControlWord.publishVersion`. */
+  get publishVersion(): number {
+    return Atomics.load(this.#control, ControlWord.publishVersion)
+  }
+
   /** Changes soon after a tombstone or an expiring record was written. */
   get transientAdded(): number {
     return this.#control[ControlWord.transientAdded]!

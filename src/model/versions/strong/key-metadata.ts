@@ -175,8 +175,22 @@ function hexOf(value: number): string {
 
 /** Returns the ETag that `etagText` wrote, or undefined for any other text. */
 export function etagOfText(text: string): Ballot | undefined {
-  if (!/^(00[01][0-9a-f]{13}){2}$/.test(text)) return undefined
-  return { term: Number.parseInt(text.slice(0, 16), 16), sequence: Number.parseInt(text.slice(16), 16) }
+  if (text.length !== 32) return undefined
+  const term = numberOfHex(text, 0)
+  const sequence = numberOfHex(text, 16)
+  return Number.isSafeInteger(term) && Number.isSafeInteger(sequence) ? { term, sequence } : undefined
+}
+
+/** Returns the value of 16 lower-case hexadecimal digits, or NaN. */
+function numberOfHex(text: string, start: number): number {
+  let value = 0
+  for (let at = start; at < start + 16; at++) {
+    const code = text.charCodeAt(at)
+    if (code >= 0x30 && code <= 0x39) value = 16 * value + (code - 0x30)
+    else if (code >= 0x61 && code <= 0x66) value = 16 * value + (code - 0x57)
+    else return Number.NaN
+  }
+  return value
 }
 
 /** Reads the ETag of encoded metadata. */
