@@ -5,17 +5,15 @@
  * The index has only the fields that may stay packed (`Fields` in state.ts). It leaves all others,
  * and all that look malformed, to `FieldReader`.
  */
-import { copyBytes, hasTextAt, keyText } from '../../../base/bytes.ts'
+import { hasTextAt, keyText } from '../../../base/bytes.ts'
 import { type Baseline, FieldReader, type FieldWriter } from './field-codec.ts'
 import { sortByName } from './name-order.ts'
+import { RaisingCopy } from './raising-copy.ts'
 import { type Field, fieldKeyOf } from './state.ts'
-import { VarintCursor } from './varint.ts'
+import type { VarintCursor } from './varint.ts'
 
 /** A larger field is decoded, which costs little beside copying it. */
 const packedBytesMax = 4096
-/** `copy` collects fields here. One of them grows at most eightfold, if each byte becomes a `uint` of eight. */
-const target = new VarintCursor(new Uint8Array(12 * packedBytesMax), 0)
-const targetBytesMax = target.bytes.length - 8 * packedBytesMax
 /** After this many searches that visit all rows, it is cheaper to sort them. */
 const scansMax = 6
 const stringDigit = fieldKeyOf('string', '').charCodeAt(0)
@@ -24,8 +22,8 @@ const zero = 0x30
 export class FieldIndex {
   readonly bytes: Uint8Array
   /** By row: where the key begins and ends in `bytes`. Both are 0 if the field is not in the index. */
-  readonly keyStarts: number[] = []
-  readonly keyEnds: number[] = []
+  readonly keyStarts: number[]
+  readonly keyEnds: number[]
   /** The first character of all keys in the index, or 0 if there is none. */
   typeDigit = 0
   /** The size of the names in the index, and of the values that are not counters. */
@@ -35,13 +33,15 @@ export class FieldIndex {
   #scans = 0
   #sortedRows: number[] | undefined = undefined
 
-  constructor(bytes: Uint8Array, baseline: Baseline) {
+  constructor(bytes: Uint8Array, baseline: Baseline, rows: number) {
     this.bytes = bytes
+    this.keyStarts = new Array<number>(rows)
+    this.keyEnds = new Array<number>(rows)
     this.#baseline = baseline
   }
 
-  /** Appends a row for the field at the cursor. If it may stay packed, moves the cursor past it and returns true. */
-  add(cursor: VarintCursor): boolean {
+  /** Fills a row with the field at the cursor. If it may stay packed, moves the cursor past it and returns true. */
+  add(row: number, cursor: VarintCursor): boolean {
     const start = cursor.at
     const keyBytes = cursor.uint()
     const keyStart = cursor.at
@@ -49,8 +49,8 @@ export class FieldIndex {
     const fits = this.typeDigit === 0 ? digit >= zero && digit < stringDigit : digit === this.typeDigit
     const valueBytes = fits && keyBytes > 0 && cursor.skip(keyBytes) ? this.#valueBytesAt(cursor) : -1
     const isPacked = valueBytes >= 0 && cursor.at <= this.bytes.length && cursor.at - start <= packedBytesMax
-    this.keyStarts.push(isPacked ? keyStart : 0)
-    this.keyEnds.push(isPacked ? keyStart + keyBytes : 0)
+    this.keyStarts[row] = isPacked ? keyStart : 0
+    this.keyEnds[row] = isPacked ? keyStart + keyBytes : 0
     if (isPacked) {
       this.typeDigit = digit
       this.textBytes += keyBytes - 1 + valueBytes
@@ -60,13 +60,13 @@ export class FieldIndex {
 
   /** Passes the items and subtotals of a field. Returns the size of its value, 0 for a counter, or -1 to decode it. */
   #valueBytesAt(cursor: VarintCursor): number {
-    const items = cursor.uint()
+    const items = cursor.u8()
     if (items > 1) return -1
     let valueBytes = 0
     if (items === 1) {
       if (this.#counterAt(cursor) < 0 || cursor.uint() > this.#baseline.stampUs) return -1
       // The item must have no time of expiry and no content type.
-      if (cursor.uint() > 1 || cursor.uint() !== 0) return -1
+      if (cursor.u8() > 1 || cursor.u8() !== 0) return -1
       valueBytes = cursor.uint()
       if (!cursor.skip(valueBytes)) return -1
     }
@@ -88,7 +88,7 @@ export class FieldIndex {
     const removed = cursor.uint()
     if (!cursor.skipInt() || !(belowCounter > 0 && belowCounter <= counter)) return false
     if (!(removed < added && Number.isSafeInteger(added) && Number.isSafeInteger(cursor.uint()))) return false
-    return this.bytes[cursor.at++] === 0
+    return cursor.u8() === 0
   }
 
   /** Passes a dot. Returns its counter, which is negative if the dot is malformed. */
@@ -161,49 +161,30 @@ export class FieldIndex {
    */
   copy(first: number, end: number, writer: FieldWriter): void {
     if (first === end) return
-    const { keyStarts, keyEnds } = this
+    const { bytes, keyStarts, keyEnds, hasCounters } = this
     const laterUs = writer.baseline.stampUs - this.#baseline.stampUs
     const raised = this.#baseline.actors.map(({ counter }, index) => writer.baseline.actors[index]!.counter - counter)
-    const source = new VarintCursor(this.bytes, 0)
-    target.at = 0
+    writer.uint(keyEnds[first]! - keyStarts[first]!)
+    const copy = new RaisingCopy(bytes, keyStarts[first]!, writer)
     for (let row = first; row < end; row++) {
-      source.at = keyStarts[row]!
-      copyText(source, keyEnds[row]! - source.at)
-      if (copyUint(source) === 1) {
-        copyDot(source, raised)
-        target.putUint(source.uint() + laterUs)
-        copyUint(source)
-        copyUint(source)
-        copyText(source, source.uint())
+      copy.at = keyEnds[row]!
+      if (bytes[copy.at++] === 1) {
+        copy.raise(raised[copy.uint()]!)
+        copy.raise(laterUs)
+        // Without subtotals, nothing else changes before the next key.
+        if (!hasCounters && row + 1 < end) continue
+        // The marks, the empty content type, and the value.
+        copy.at += 2
+        copy.skip(copy.uint())
       }
-      for (let left = copyUint(source); left > 0; left--) {
-        copyDot(source, raised)
+      for (let left = copy.uint(); left > 0; left--) {
+        copy.raise(raised[copy.uint()]!)
         // A tally, a watermark, and the 0 for no second watermark.
-        for (let numbers = 7; numbers > 0; numbers--) target.copyNumber(source)
+        for (let numbers = 7; numbers > 0; numbers--) copy.skipInt()
       }
-      if (target.at < targetBytesMax && row + 1 < end) continue
-      writer.raw(target.bytes, 0, target.at)
-      target.at = 0
     }
+    copy.finish()
   }
-}
-
-function copyUint(source: VarintCursor): number {
-  const value = source.uint()
-  target.putUint(value)
-  return value
-}
-
-function copyDot(source: VarintCursor, raised: readonly number[]): void {
-  const actor = copyUint(source)
-  target.putUint(source.uint() + raised[actor]!)
-}
-
-function copyText(source: VarintCursor, bytes: number): void {
-  target.putUint(bytes)
-  copyBytes(source.bytes, source.at, target.bytes, target.at, bytes)
-  source.at += bytes
-  target.at += bytes
 }
 
 /** Whether a value is up to 18 digits without a leading zero, and so certainly the base of a counter. */

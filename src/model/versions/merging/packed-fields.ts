@@ -24,11 +24,11 @@ export class PackedFields implements Fields {
   /** Reads `count` fields. `reader` must end where `bytes` does, and fails if a field is malformed. */
   static read(reader: FieldReader, bytes: Uint8Array, count: number): Fields {
     const fields = new PackedFields()
-    const index = new FieldIndex(bytes, reader.baseline)
+    const index = new FieldIndex(bytes, reader.baseline, Math.min(count, reader.remaining))
     const cursor = new VarintCursor(bytes, bytes.length - reader.remaining)
     const catchUp = (): boolean => reader.skip(cursor.at - (bytes.length - reader.remaining))
     for (let row = 0; row < count; row++) {
-      if (index.add(cursor)) continue
+      if (index.add(row, cursor)) continue
       catchUp()
       fields.#place(row, reader.key(), reader.field())
       if (reader.failed) break

@@ -111,6 +111,11 @@ export class VarintCursor {
     this.at = at
   }
 
+  /** Returns 0xff if the bytes end. */
+  u8(): number {
+    return this.at < this.bytes.length ? this.bytes[this.at++]! : 0xff
+  }
+
   /** Returns more than the highest safe integer if the number is too large, or if the bytes end. */
   uint(): number {
     const first = this.bytes[this.at++]!
@@ -147,26 +152,5 @@ export class VarintCursor {
   skipInt(): boolean {
     for (let left = 10; left > 0; left--) if (this.bytes[this.at++]! < 0x80) return true
     return false
-  }
-
-  putUint(value: number): void {
-    if (value < 0x80) this.bytes[this.at++] = value
-    else this.#putLongUint(value)
-  }
-
-  #putLongUint(value: number): void {
-    const { bytes } = this
-    let { at } = this
-    let rest = value
-    for (; rest >= 0x8000_0000; rest = Math.floor(rest / 0x80)) bytes[at++] = (rest & 0x7f) | 0x80
-    let low = rest | 0
-    for (; low >= 0x80; low >>>= 7) bytes[at++] = low | 0x80
-    bytes[at++] = low
-    this.at = at
-  }
-
-  /** Copies a well-formed `uint` or `int`. */
-  copyNumber(source: VarintCursor): void {
-    for (let byte = 0x80; byte >= 0x80; this.bytes[this.at++] = byte) byte = source.bytes[source.at++]!
   }
 }
