@@ -53,6 +53,14 @@ test('SipHash matches the 64 official test vectors of SipHash-2-4', () => {
   )
 })
 
+test('SipHash matches OpenSSL for messages that it mixes in several parts', () => {
+  const long = Uint8Array.from({ length: 1000 }, (_, index) => index)
+  assert.deepEqual(
+    [127, 128, 1000].map((length) => codeOf(new SipHash(key), long.subarray(0, length))),
+    ['3a7edc81bab17d9e', 'ae36876c259eb7de', 'a6c9319ed63e9bdb'],
+  )
+})
+
 test('SipHash.finish() gives the example of the paper as two u32 halves', () => {
   const hash = new SipHash(key)
   hash.update(message, 0, 15)
@@ -73,7 +81,7 @@ test('SipHash.update() hashes only the range it is given', () => {
 
 test('SipHash.update() and updateU32() give the same hash however the message is split', () => {
   const hash = new SipHash(key)
-  const piece = fc.oneof(fc.uint8Array({ maxLength: 40 }), fc.integer({ min: 0, max: 0xffffffff }))
+  const piece = fc.oneof(fc.uint8Array({ maxLength: 140, size: 'max' }), fc.integer({ min: 0, max: 0xffffffff }))
   fc.assert(
     fc.property(fc.array(piece, { maxLength: 12 }), (pieces) => {
       const whole: number[] = []
