@@ -328,18 +328,19 @@ export class RecordCursor implements ActorTable {
     }
   }
 
-  get #isSimple(): boolean {
+  // These are methods, because V8 calls into its runtime for each use of a private getter.
+  #isSimple(): boolean {
     return this.count === 1 && this.counters[0] === this.counter && this.metadata.length === 0
   }
 
   /** Only a simple record of a write that is not blind may have a short stamp. */
-  get #stampFlag(): number {
+  #stampFlag(): number {
     if (!this.hasStamp) return 0
-    return this.#isSimple && !this.isBlind ? stampFlagOf(this.stamp) : RecordFlag.stamp
+    return this.#isSimple() && !this.isBlind ? stampFlagOf(this.stamp) : RecordFlag.stamp
   }
 
-  get #flags(): number {
-    const stamp = this.#stampFlag
+  #flags(): number {
+    const stamp = this.#stampFlag()
     const expiry = this.expiresAtMs > 0 ? RecordFlag.expiry : 0
     return stamp | expiry | (this.isTombstone ? RecordFlag.tombstone : 0) | (this.isBlind ? RecordFlag.blind : 0)
   }
@@ -347,7 +348,7 @@ export class RecordCursor implements ActorTable {
   /** Returns the size of the record under a key of `keyBytes`. */
   bytes(keyBytes: number): number {
     const { type, value, metadata } = this
-    if (this.#isSimple) return simpleRecordBytes(this.#flags, keyBytes, type.length, value.length)
+    if (this.#isSimple()) return simpleRecordBytes(this.#flags(), keyBytes, type.length, value.length)
     const timesBytes = (this.expiresAtMs > 0 ? 8 : 0) + (this.hasStamp ? stampBytes : 0)
     const contentBytes = pad4(type.length) + pad4(value.length) + pad4(metadata.length)
     return recordHeaderBytes + pad4(keyBytes) + 8 * this.count + versionHeaderBytes + timesBytes + contentBytes
@@ -403,11 +404,11 @@ export class RecordCursor implements ActorTable {
     indices: Int32Array,
   ): void {
     const { type, value, metadata, count, counter, expiresAtMs, stamp, typeCode } = this
-    const flags = this.#flags
+    const flags = this.#flags()
     const actor = indices[this.writer]!
     encodeHead(u8, i32, at, this.bytes(keyBytes), slot, bucketId, key, keyStart, keyBytes)
     let word = (at + recordHeaderBytes + pad4(keyBytes)) >>> 2
-    if (this.#isSimple) {
+    if (this.#isSimple()) {
       word = encodeSimpleFields(
         u8,
         i32,
