@@ -2,14 +2,23 @@
  * Declares the page that a list has collected from the replicas (coordinator/quorum-list.ts).
  * buckets/router/response-builder.ts turns it into the response for the client.
  */
+import type { AlignedBytes } from '../engine/storage/byte-range.ts'
 import type { ListPage, Receipt } from '../model/requests.ts'
 
 /** The portable record that a quorum of replicas holds, and the consistency that the list achieved. */
-export type Found = { readonly record: Uint8Array; readonly receipt: Receipt }
+export type Found = {
+  readonly record: AlignedBytes
+  readonly partition: number
+  /** Size of its live values. */
+  readonly valueBytes: number
+  readonly receipt: Receipt
+}
 
 export type FoundPage = Omit<ListPage, 'keys'> & {
   /** The live keys. */
   readonly keys: readonly Uint8Array[]
   /** The record of each key. Empty in a list without values. */
   readonly found: readonly Found[]
+  /** See `ListRequestOptions`. */
+  readonly borrows: boolean
 }

@@ -3,14 +3,17 @@
  * of one key. The replicas nearly always agree on a single-version record, which is then read in
  * place.
  */
+import { copyBytes } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
+import { BytePool, PoolBlock, pooledBytesMax } from '../base/memory/byte-pool.ts'
 import { decodedSet, KeyRecord } from '../engine/frames/key-record.ts'
 import { ResponseFrame } from '../engine/frames/response-frame.ts'
+import { type AlignedBytes, ByteRange } from '../engine/storage/byte-range.ts'
 import { encodeSet } from '../engine/storage/portable-record.ts'
 import { ActorRegistry } from '../model/versions/actor-registry.ts'
 import { DigestSum, isSameDigest } from '../model/versions/digest.ts'
 import { emptyVersionSet, join, type VersionSet } from '../model/versions/version-set.ts'
-import type { MergedKey } from './replica/replica-pages.ts'
+import type { ListedSet, MergedKey } from './replica/replica-pages.ts'
 
 const [firstDigest, digest] = [new DigestSum(), new DigestSum()]
 /** A larger buffer is not kept for the next record. */
@@ -22,23 +25,35 @@ export class ListedRecords {
   readonly #actors = new ActorRegistry()
   /** The record that was loaded last. */
   readonly record = new KeyRecord(this.#actors)
-  /** Holds a copy of the record, because `KeyRecord` reads 32-bit words, and the records in a page are not aligned. */
+  /** A copy of that record, because `KeyRecord` reads 32-bit words, and the records in a page are not aligned. */
   readonly #aligned = new ResponseFrame()
+  readonly #range = new ByteRange()
+  readonly #pool = new BytePool()
 
   /** Loads a portable record. Returns INTERNAL if it is malformed. */
-  load(bytes: Uint8Array): SunwiseError | undefined {
+  load({ u8, start, end }: ListedSet): SunwiseError | undefined {
     if (this.#aligned.capacity > keptBytesMax) this.#aligned.release()
-    return this.record.loadBody(this.#aligned.createWith(0, bytes))
+    const frame = this.#aligned.create(0, end - start)
+    copyBytes(u8, start, frame.u8, frame.bodyStart, end - start)
+    return this.record.loadPortable(frame.bodyIn(this.#range))
+  }
+
+  /** Returns a copy of the loaded record's bytes. */
+  copy(): AlignedBytes {
+    const { length } = this.#range
+    const isPooled = length <= pooledBytesMax
+    const start = isPooled ? this.#pool.reserve(length) : 0
+    const { u8, i32 } = isPooled ? this.#pool.block : new PoolBlock(8 * Math.ceil(length / 8))
+    this.#range.copyTo(i32, start >>> 2)
+    return { u8, i32, start, length }
   }
 
   /**
-   * Loads the join of a key's records, and returns it as a portable record. Returns `lacksValue` if
-   * only replicas that sent no values have one of its versions. The list must then request the
-   * values from all replicas.
+   * Loads the join of a key's records. Returns `lacksValue` if only replicas that sent no values have
+   * one of its versions. The list must then request the values from all replicas.
    */
-  loadJoin({ sets, valueless }: MergedKey): Uint8Array | 'lacksValue' | SunwiseError {
-    const first = sets[0]
-    if (first !== undefined && this.#areSame(sets, valueless)) return first
+  loadJoin({ sets, valueless }: MergedKey): 'lacksValue' | SunwiseError | undefined {
+    if (sets.length > 0 && this.#areSame(sets, valueless)) return undefined
     const withValues = this.#join(emptyVersionSet, sets)
     if (withValues instanceof SunwiseError) return withValues
     // Of two versions with the same dot, a join keeps that of its first set. So `withValues` must
@@ -48,11 +63,11 @@ export class ListedRecords {
     if (set.versions.some((version) => !version.tombstone && !withValues.versions.includes(version)))
       return 'lacksValue'
     const joined = encodeSet(set, this.#actors)
-    return this.load(joined) ?? joined
+    return this.load({ u8: joined, start: 0, end: joined.length })
   }
 
   /** Whether all records are well formed and have one digest. The first of `sets` is then loaded. */
-  #areSame(sets: readonly Uint8Array[], valueless: readonly Uint8Array[]): boolean {
+  #areSame(sets: readonly ListedSet[], valueless: readonly ListedSet[]): boolean {
     const last = sets.length + valueless.length - 1
     for (let index = last; index >= 0; index--) {
       if (this.load(index < sets.length ? sets[index]! : valueless[index - sets.length]!) !== undefined) return false
@@ -62,10 +77,10 @@ export class ListedRecords {
     return true
   }
 
-  #join(start: VersionSet, records: readonly Uint8Array[]): VersionSet | SunwiseError {
-    let joined = start
-    for (const bytes of records) {
-      const set = decodedSet(bytes, this.#actors)
+  #join(first: VersionSet, records: readonly ListedSet[]): VersionSet | SunwiseError {
+    let joined = first
+    for (const { u8, start, end } of records) {
+      const set = decodedSet(u8.subarray(start, end), this.#actors)
       if (set instanceof SunwiseError) return set
       joined = join(joined, set)
     }

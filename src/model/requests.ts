@@ -324,6 +324,12 @@ export type ListRequestOptions = {
    */
   readonly wholePartitions?: boolean | undefined
   readonly values: boolean
+  /**
+   * The caller uses each `response` of the page only until the thread's next read, as with
+   * `ReadOptions.borrows`. It may then be built anew on each access, and has no values if they have
+   * expired since the list.
+   */
+  readonly borrows?: boolean | undefined
   /** Also lists the deleted keys of which a replica has a record. Only without `values`. */
   readonly withDeleted?: boolean | undefined
   readonly timeoutMs?: number | undefined
@@ -334,6 +340,8 @@ export type ListResponseKey = {
   readonly key: Uint8Array
   /** Present if `values` was set. Siblings have the winner first. */
   readonly response: ReadResponse | undefined
+  /** Set if `response` is built on each access: the size of its values. */
+  readonly valueBytes?: number
 }
 
 /** Keys are ordered by partition, then by their bytes. So they are not sorted across the bucket. */

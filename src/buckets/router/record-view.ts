@@ -5,7 +5,6 @@ import type { BytePool, PoolBlock } from '../../base/memory/byte-pool.ts'
 import { KeyRecord } from '../../engine/frames/key-record.ts'
 import { ByteRange } from '../../engine/storage/byte-range.ts'
 import type { ETag, ReadResponse, Receipt, ResolvedBucket, ResponseValue } from '../../model/requests.ts'
-import { partitionOfKey } from '../../model/slots.ts'
 import { DigestSum, digest, digestText } from '../../model/versions/digest.ts'
 import type { ActorTable, VersionSet } from '../../model/versions/version-set.ts'
 
@@ -79,6 +78,7 @@ class LazyReadResponse implements ReadResponse {
   readonly receipt: Receipt
   readonly #source: ContextSource
   readonly #bucketId: number
+  readonly #partition: number
   /** As in `KeyRecord`. Neither a set nor the id of an actor ever changes. */
   readonly #set: VersionSet | undefined
   readonly #actors: ActorTable
@@ -88,7 +88,7 @@ class LazyReadResponse implements ReadResponse {
   readonly #keyStart: number
   readonly #keyBytes: number
 
-  constructor(source: ContextSource, { values, receipt, bucket, key, record }: RecordView) {
+  constructor(source: ContextSource, { values, receipt, bucket, key, partition, record }: RecordView) {
     const { pool } = source
     const { set, cursor } = record
     const dotsBytes = set === undefined ? cursor.savedDotsBytes : 0
@@ -100,6 +100,7 @@ class LazyReadResponse implements ReadResponse {
     this.receipt = receipt
     this.#source = source
     this.#bucketId = bucket.id
+    this.#partition = partition
     this.#set = set
     this.#actors = record.actors
     this.#block = block
@@ -116,9 +117,8 @@ class LazyReadResponse implements ReadResponse {
     const { u8, i32 } = this.#block
     const { key } = restored
     key.set(u8, i32, this.#keyStart, this.#keyBytes)
-    const partition = partitionOfKey(u8.subarray(key.start, key.start + key.length))
     const isBorrowed = false
-    return this.#source.contextOf(this.#restoreRecord(), this.#bucketId, partition, key, isBorrowed)
+    return this.#source.contextOf(this.#restoreRecord(), this.#bucketId, this.#partition, key, isBorrowed)
   }
 
   #restoreRecord(): KeyRecord {

@@ -6,12 +6,11 @@ import { SipHash } from '../../base/hashing/siphash.ts'
 import { BytePool, pooledBytesMax } from '../../base/memory/byte-pool.ts'
 import { ScratchBytes, scratchBytesMax } from '../../base/memory/scratch-bytes.ts'
 import type { FoundPage } from '../../cluster/found.ts'
-import { ListedRecords } from '../../cluster/listed-records.ts'
 import { Confirmation, ReceiptCache, ReceiptUse } from '../../cluster/receipts.ts'
 import { epochInWord, replicasInWord, type SharedReplicaMap } from '../../cluster/replica/shared-replica-map.ts'
 import { noMemoryForValue } from '../../cluster/request-errors.ts'
 import { wallMsOf } from '../../cluster/time/store-clock.ts'
-import type { KeyRecord } from '../../engine/frames/key-record.ts'
+import { KeyRecord } from '../../engine/frames/key-record.ts'
 import { ResponseFlag, type ResponseFrame } from '../../engine/frames/response-frame.ts'
 import { ByteRange } from '../../engine/storage/byte-range.ts'
 import type { Allocate } from '../../engine/storage/record.ts'
@@ -19,18 +18,17 @@ import type { RecordCursor } from '../../engine/storage/record-cursor.ts'
 import type { Clock } from '../../env.ts'
 import type {
   ListPage,
-  ListResponseKey,
   ReadOptions,
   ReadResponse,
   Receipt,
   ResolvedBucket,
   ResponseValue,
 } from '../../model/requests.ts'
-import { partitionOfKey } from '../../model/slots.ts'
 import { withoutIndex } from '../../model/versions/collection-format.ts'
 import { contextVectorOf, encodeSeen, macBytes, seenBytes, signContext } from '../../model/versions/context.ts'
 import { metadataModifiedAtMs } from '../../model/versions/strong/key-metadata.ts'
 import { modifiedAtMsOf, returnedVersions, type Seen } from '../../model/versions/version-set.ts'
+import { listedKeys, type ReadFound } from './listed-keys.ts'
 import { noValues, RecordView, type VersionFormat } from './record-view.ts'
 
 export type ValueForm = Pick<ReadOptions, 'borrows' | 'isStoredForm' | 'reserve'> & {
@@ -82,7 +80,7 @@ export class ResponseBuilder {
   #knownMac: SipHash | undefined
   readonly #receipts = new ReceiptCache()
   readonly #range = new ByteRange()
-  readonly #listed = new ListedRecords()
+  readonly #listed = new KeyRecord()
   /** The confirmations of this node's own replica in one epoch. */
   #own: Confirmation[] = []
   #ownEpoch = 0
@@ -244,29 +242,29 @@ export class ResponseBuilder {
   }
 
   ofPage(bucket: ResolvedBucket, page: FoundPage, ofReads: RecordFormat): ListPage {
-    const { keys, found, cursor, receipt, skippedKeys } = page
+    const { cursor, receipt, skippedKeys } = page
     const isMember = this.#options.member !== undefined
     // A list repairs nothing, so its receipts have no number of repaired replicas.
     const format = ofReads.use === ReceiptUse.read ? { ...ofReads, use: ReceiptUse.write } : ofReads
-    const { record } = this.#listed
-    const confirmations = new Map<Receipt, Confirmation>()
-    const listed: ListResponseKey[] = []
-    for (const [index, key] of keys.entries()) {
-      let response: ReadResponse | undefined
-      // `found` is empty in a list without values.
-      if (found.length > 0) {
-        const { record: bytes, receipt: own } = found[index]!
-        const confirmation = confirmations.get(own) ?? new Confirmation(isMember ? own : { ...own, nodes: undefined })
-        const partition = partitionOfKey(key)
-        confirmations.set(own, confirmation)
-        // The list has read the same record already, so it is not malformed.
-        this.#listed.load(bytes)
-        const read = this.ofRecord(bucket, key, 0, key.length, partition, record, confirmation, format, {})
-        response = read as ReadResponse
-      }
-      // A value may have expired while the page was collected.
-      if (response?.values.length !== 0) listed.push({ key, response })
+    let latest: { readonly own: Receipt; readonly confirmation: Confirmation } | undefined
+    const read: ReadFound = (key, { record, partition, receipt: own }, form) => {
+      if (latest?.own !== own)
+        latest = { own, confirmation: new Confirmation(isMember ? own : { ...own, nodes: undefined }) }
+      // The list has read the same record already, so it is not malformed.
+      this.#listed.loadPortable(record)
+      return this.ofRecord(
+        bucket,
+        key,
+        0,
+        key.length,
+        partition,
+        this.#listed,
+        latest.confirmation,
+        format,
+        form,
+      ) as ReadResponse
     }
+    const listed = listedKeys(page, read)
     // Outside a cluster there are no nodes to name, so a page has no receipt.
     return isMember ? { keys: listed, cursor, skippedKeys, receipt } : { keys: listed, cursor, skippedKeys }
   }

@@ -205,7 +205,7 @@ export class PageScan {
     for (const entry = new EntryReader(entries); entry.next(); count++) {
       const { key } = entry
       if (isInternalKey?.(key) === true) continue
-      const isLoaded = records.load(entry.set) === undefined
+      const isLoaded = records.load({ u8: entries, start: entry.keyEnd, end: entry.end }) === undefined
       const values = isLoaded && format.valuesOf(this.#parts.responses, records.record, borrowed, this.#bucket)
       if (!values) return this.#done(unreadable(this.#bucket), undefined)
       writeRow(this.#request.into, key, checked?.get(entry.start) ?? values)

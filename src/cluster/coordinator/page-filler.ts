@@ -14,8 +14,6 @@
  * - A sends values, and B only its versions, one of which A lacks. So from then on all replicas
  *   send values.
  */
-import { SunwiseError } from '../../base/errors.ts'
-import { pooledCopyOf } from '../../base/memory/byte-pool.ts'
 import { Limits } from '../../config.ts'
 import type { KeyRecord } from '../../engine/frames/key-record.ts'
 import { positionBefore } from '../../engine/shard/key-range.ts'
@@ -119,19 +117,20 @@ export class PageFiller {
       return readAgainFrom(page, key)
     }
     // If this node is the only replica, it leaves out the set of a key that it knows to be live.
-    if (mayLackSets && merged.sets[0]!.length === 0) return show(page, key)
-    const record = this.#records.loadJoin(merged)
-    if (record === 'lacksValue') return readAgainFrom(page, key)
-    if (record instanceof SunwiseError) return 'unreadable'
+    if (mayLackSets && merged.sets[0]!.start === merged.sets[0]!.end) return show(page, key)
+    const problem = this.#records.loadJoin(merged)
+    if (problem !== undefined) return problem === 'lacksValue' ? readAgainFrom(page, key) : 'unreadable'
     const bytes = liveBytesOf(this.#records.record, nowMs, page.valuesOf)
     if (bytes === 'unreadable') return bytes
     if (bytes === 'dead' && !page.withDeleted) {
       page.dead++
       return 'dead'
     }
+    const valueBytes = bytes === 'dead' ? 0 : bytes
     // A view would keep the replica's whole response in memory, with the values of expired keys.
-    if (page.scope.values) page.found.push({ record: pooledCopyOf(record), receipt })
-    if (bytes !== 'dead') page.bytes += bytes
+    if (page.scope.values)
+      page.found.push({ record: this.#records.copy(), partition: page.partition, valueBytes, receipt })
+    page.bytes += valueBytes
     return show(page, key)
   }
 }

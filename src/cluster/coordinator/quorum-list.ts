@@ -117,6 +117,7 @@ type PageQuery = {
 /** A page, and the rounds that fill it. The current round begins where the page continues. */
 type List = OpenPage & {
   readonly bucket: ResolvedBucket
+  readonly borrows: boolean
   /** See quorum.ts: levelCodeOf. */
   readonly level: number
   readonly replicaScope: ScopeKind
@@ -172,7 +173,8 @@ export class QuorumList {
   readonly #options: QuorumListOptions
   readonly #filler: PageFiller
   readonly #cursors: CursorCodec
-  readonly #lists = new Set<List>()
+  /** Not a Set, whose outgrown tables would keep ended lists and their pages until a full garbage collection. */
+  readonly #lists: List[] = []
   /** Needs no bound, because each connection or call of the library requests one page at a time. */
   readonly #waiting: WaitQueue
   /** Response times of other nodes. */
@@ -188,7 +190,7 @@ export class QuorumList {
 
   /** Number of pages that are being built, or wait for that. */
   get pendingCount(): number {
-    return this.#lists.size + this.#waiting.size
+    return this.#lists.length + this.#waiting.size
   }
 
   /** Returns whether a majority of a partition's replicas in a scope can be reached. */
@@ -222,6 +224,7 @@ export class QuorumList {
     const nowMs = this.#options.clock.monotonicMs()
     const list: List = {
       bucket,
+      borrows: options.borrows === true,
       scope,
       limit,
       valuesOf: rules.valuesOf,
@@ -254,9 +257,9 @@ export class QuorumList {
       done,
     }
     this.#waiting.add(list.deadlineMs, {
-      mayStart: () => this.#lists.size < (this.#options.listsMax ?? Limits.listsPendingMax),
+      mayStart: () => this.#lists.length < (this.#options.listsMax ?? Limits.listsPendingMax),
       start: () => {
-        this.#lists.add(list)
+        this.#lists.push(list)
         this.#beginRound(list)
       },
       expire: () => done(waitedTooLong('other lists'), undefined),
@@ -266,7 +269,8 @@ export class QuorumList {
   /** Handles deadlines, hedges and repeated rounds. */
   tick(): void {
     const nowMs = this.#options.clock.monotonicMs()
-    for (const list of this.#lists) {
+    for (const list of this.#lists.slice()) {
+      if (list.isEnded) continue
       const request = { bucketId: list.bucket.id, partition: list.partition }
       for (const { node, sentMs } of list.queries)
         if (sentMs <= this.#tickedMs) this.#options.replicaWaits?.record(request, node, this.#tickedMs, nowMs)
@@ -497,12 +501,12 @@ export class QuorumList {
   // Ending a page.
 
   #respond(list: List): void {
-    const { keys, found, partition, after, scope, receipt } = list
+    const { keys, found, partition, after, scope, receipt, borrows } = list
     const isListDone = partition >= list.endPartition
     const cursor = isListDone ? undefined : this.#cursors.encode(scope, { partition, after })
     this.#end(list)
     const skippedKeys = list.dead + Math.round(list.skipped)
-    list.done(undefined, { keys, found, cursor, receipt, skippedKeys })
+    list.done(undefined, { keys, found, cursor, receipt, skippedKeys, borrows })
   }
 
   #expire(list: List): void {
@@ -523,9 +527,9 @@ export class QuorumList {
   }
 
   #end(list: List): void {
+    if (!list.isEnded) this.#lists.splice(this.#lists.indexOf(list), 1)
     list.isEnded = true
     list.round = []
-    this.#lists.delete(list)
     list.queries.clear()
     this.#waiting.advance()
   }

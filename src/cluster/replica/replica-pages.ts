@@ -19,11 +19,14 @@ export type ReplicaPage = Pick<StoredPage, 'entries' | 'end' | 'isDurable'> & {
   readonly hasSkipped?: boolean | undefined
 }
 
+/** A portable record within a page. It is empty if a sole replica has left it out. */
+export type ListedSet = { readonly u8: Uint8Array; readonly start: number; readonly end: number }
+
 /** A key and its version sets on all replicas that have it. `valueless` has the sets that were sent without values. */
 export type MergedKey = {
   readonly key: Uint8Array
-  sets: readonly Uint8Array[]
-  valueless: readonly Uint8Array[]
+  sets: readonly ListedSet[]
+  valueless: readonly ListedSet[]
   /** A replica that has skipped dead keys did not send this one, so it may have deleted it. */
   mayBeDeleted: boolean
 }
@@ -92,7 +95,7 @@ class MergeInput {
   }
 
   moveEntryTo(merged: MergedKey): void {
-    const set = setOf(this.#reader)
+    const set = { u8: this.page.entries, start: this.#reader.keyEnd, end: this.#reader.end }
     if (this.page.isValueless === true) merged.valueless = withSet(merged.valueless, set)
     else merged.sets = withSet(merged.sets, set)
     this.#key = undefined
@@ -100,10 +103,10 @@ class MergeInput {
   }
 }
 
-const noSets: readonly Uint8Array[] = []
+const noSets: readonly ListedSet[] = []
 
 /** Most keys have one set of each kind. `push` would reserve space for many more. */
-const withSet = (sets: readonly Uint8Array[], set: Uint8Array): readonly Uint8Array[] =>
+const withSet = (sets: readonly ListedSet[], set: ListedSet): readonly ListedSet[] =>
   sets.length === 0 ? [set] : [...sets, set]
 
 /** The range of keys that was requested from a replica. */
@@ -191,5 +194,3 @@ function splitAt(
 function keyOf({ entries }: ReplicaPage, reader: EntryReader): Uint8Array {
   return reader.end === reader.keyEnd ? reader.key : copyOf(entries, reader.keyStart, reader.keyEnd)
 }
-
-const setOf = (reader: EntryReader): Uint8Array => (reader.end === reader.keyEnd ? noBytes : reader.set)

@@ -205,8 +205,11 @@ function listDiffering(later: number, timeoutMs: number) {
     clock.advance(150)
     responses[index]!()
   }
-  const values = page!.found.map(({ record }) => /value \d/.exec(Buffer.from(record).toString('latin1'))?.[0])
-  const isView = page!.found.some(({ record }) => sent.some(({ buffer }) => buffer === record.buffer))
+  const values = page!.found.map(
+    ({ record }) =>
+      /value \d/.exec(Buffer.from(record.u8).toString('latin1', record.start, record.start + record.length))?.[0],
+  )
+  const isView = page!.found.some(({ record }) => sent.some(({ buffer }) => buffer === record.u8.buffer))
   return { values, isComplete: page!.cursor === undefined, requests: sent.length, isView }
 }
 

@@ -2,5 +2,5 @@ import { mergePages, type ReplicaPage } from '../../../src/cluster/replica/repli
 
 /** Returns the keys and the sets that a list takes from one page with values. */
 export function entriesOf(page: ReplicaPage): { key: Uint8Array; set: Uint8Array }[] {
-  return mergePages([page]).keys.map(({ key, sets }) => ({ key, set: sets[0]! }))
+  return mergePages([page]).keys.map(({ key, sets: [set] }) => ({ key, set: set!.u8.subarray(set!.start, set!.end) }))
 }

@@ -7,16 +7,15 @@ import { isUtf8 } from 'node:buffer'
 import type { ReadResponse, Receipt, ResponseValue, WriteResponse } from '../../../model/requests.ts'
 import { bufferOf, encodeBase64Url } from '../parsing/base64.ts'
 import { isHeaderText } from '../parsing/request-fields.ts'
-import { JsonBytes } from './json-bytes.ts'
+import { JsonBytes, JsonFragment } from './json-bytes.ts'
 
-const utf8 = new TextEncoder()
 /** The beginnings of frequent members. */
 const openings = {
-  value: utf8.encode('"value":"'),
-  etag: utf8.encode(',"etag":"'),
-  context: utf8.encode(',"context":"'),
-  expiresAtMs: utf8.encode(',"expiresAtMs":'),
-  modifiedAtMs: utf8.encode(',"modifiedAtMs":'),
+  value: new JsonFragment('"value":"'),
+  etag: new JsonFragment(',"etag":"'),
+  context: new JsonFragment(',"context":"'),
+  expiresAtMs: new JsonFragment(',"expiresAtMs":'),
+  modifiedAtMs: new JsonFragment(',"modifiedAtMs":'),
 }
 
 /** The content type of values that have none. */
@@ -72,17 +71,17 @@ export function receiptMembers(receipt: Receipt, isComplete: boolean): string {
 }
 
 /** Caches the encoded `receiptMembers`, because most responses share a few `Receipt` objects. */
-const encodedReceipts = { short: new WeakMap<Receipt, Uint8Array>(), complete: new WeakMap<Receipt, Uint8Array>() }
+const encodedReceipts = { short: new WeakMap<Receipt, JsonFragment>(), complete: new WeakMap<Receipt, JsonFragment>() }
 
 /** Appends `receiptMembers`. */
 export function appendReceipt(json: JsonBytes, receipt: Receipt, isComplete: boolean): void {
   const cache = isComplete ? encodedReceipts.complete : encodedReceipts.short
-  let bytes = cache.get(receipt)
-  if (bytes === undefined) {
-    bytes = utf8.encode(receiptMembers(receipt, isComplete))
-    cache.set(receipt, bytes)
+  let members = cache.get(receipt)
+  if (members === undefined) {
+    members = new JsonFragment(receiptMembers(receipt, isComplete))
+    cache.set(receipt, members)
   }
-  json.bytes(bytes)
+  json.fragment(members)
 }
 
 /** Returns a key as JSON member: `"key":"text"` or `"key64":"..."` (base64url). */
@@ -95,44 +94,46 @@ export function keyMember(key: Uint8Array): string {
 
 /** Appends a value as JSON member: `"value":"text"` or `"value64":"..."`. */
 function appendValue(json: JsonBytes, value: Uint8Array): void {
-  if (json.plainText(openings.value, value)) json.text('"')
+  if (json.plainText(openings.value, value)) json.character('"')
   else appendValue64(json, value)
 }
 
 function appendValue64(json: JsonBytes, value: Uint8Array): void {
   json.text('"value64":"')
   json.base64(value)
-  json.text('"')
+  json.character('"')
 }
 
-const typeMemberOf = (type: string): Uint8Array => Buffer.from(`,"contentType":${JSON.stringify(type)}`)
+const typeMemberOf = (type: string): string => `,"contentType":${JSON.stringify(type)}`
 /** The members for the types that most values have. */
-const typeMembers = new Map(['', ...inertTypes].map((type) => [type, typeMemberOf(type)]))
+const typeMembers = new Map(['', ...inertTypes].map((type) => [type, new JsonFragment(typeMemberOf(type))]))
 
 function appendMetadata(json: JsonBytes, stored: ResponseValue): void {
-  json.bytes(typeMembers.get(stored.contentType) ?? typeMemberOf(stored.contentType))
+  const known = typeMembers.get(stored.contentType)
+  if (known === undefined) json.text(typeMemberOf(stored.contentType))
+  else json.fragment(known)
   appendTimes(json, stored)
 }
 
 function appendTimes(json: JsonBytes, { expiresAtMs, modifiedAtMs }: ResponseValue | WriteResponse): void {
   if (expiresAtMs !== undefined) {
-    json.bytes(openings.expiresAtMs)
+    json.fragment(openings.expiresAtMs)
     json.number(expiresAtMs)
   }
   if (modifiedAtMs === undefined) return
-  json.bytes(openings.modifiedAtMs)
+  json.fragment(openings.modifiedAtMs)
   json.number(modifiedAtMs)
 }
 
 function appendSiblings(json: JsonBytes, values: readonly ResponseValue[], append: typeof appendValue): void {
-  json.text('[')
+  json.character('[')
   for (const [index, stored] of values.entries()) {
     json.text(index === 0 ? '{' : ',{')
     append(json, stored.value)
     appendMetadata(json, stored)
-    json.text('}')
+    json.character('}')
   }
-  json.text(']')
+  json.character(']')
 }
 
 /** Returns all values of a key as a JSON list. It always uses `value64`, so that all values have the same form. */
@@ -145,14 +146,14 @@ export function siblingsJson(values: readonly ResponseValue[]): string {
 /** Appends the ETag and the context. An ETag has only hexadecimal digits and needs no escaping. */
 function appendVersion(json: JsonBytes, { etag, context }: ReadResponse | WriteResponse): void {
   if (etag !== undefined) {
-    json.bytes(openings.etag)
+    json.fragment(openings.etag)
     json.text(etag)
-    json.text('"')
+    json.character('"')
   }
   if (context === undefined) return
-  json.bytes(openings.context)
+  json.fragment(openings.context)
   json.base64Url(context)
-  json.text('"')
+  json.character('"')
 }
 
 /** Appends a read's result in a batch or list as JSON members, each with a leading comma. */
@@ -160,7 +161,7 @@ export function appendRead(json: JsonBytes, response: ReadResponse): void {
   appendVersion(json, response)
   const { values } = response
   if (values.length === 1) {
-    json.text(',')
+    json.character(',')
     appendValue(json, values[0]!.value)
     appendMetadata(json, values[0]!)
   } else if (values.length > 1) {
@@ -180,7 +181,7 @@ export function readMembers(response: ReadResponse): string {
 export function appendWrite(json: JsonBytes, response: WriteResponse): void {
   appendVersion(json, response)
   if (response.value !== undefined) {
-    json.text(',')
+    json.character(',')
     appendValue(json, response.value)
   }
   if (response.siblings > 1) json.text(`,"siblings":${response.siblings}`)

@@ -10,7 +10,7 @@ import { runBulk } from '../requests/bulk-request.ts'
 import type { HttpRequest } from '../requests/http-request.ts'
 import { NodeHttpRequest } from '../requests/node-request.ts'
 import { ResponseStream } from '../response-stream.ts'
-import { JsonBytes } from '../responses/json-bytes.ts'
+import { JsonBytes, JsonFragment } from '../responses/json-bytes.ts'
 import { appendRead, keyMember, pushReceipt, valueBytesOf } from '../responses/stored-value.ts'
 import { responding } from '../route.ts'
 import type { Query } from '../schemas/query.ts'
@@ -22,26 +22,35 @@ import type { Query } from '../schemas/query.ts'
 const keyObjectBytes = 200
 export const readObjectBytes = 1200
 
-const discardListed = ({ response }: ListResponseKey): number => (response ? discardValues(response.values) : 0)
+/** A response that is built on access has nothing to free. */
+function discardListed(listed: ListResponseKey): number {
+  return listed.valueBytes === undefined && listed.response !== undefined ? discardValues(listed.response.values) : 0
+}
 
-const keyOpening = Buffer.from('{"key":"')
+const keyOpening = new JsonFragment('{"key":"')
 
-/** Appends a listed key, and frees its values. */
-export function appendListed(json: JsonBytes, listed: ListResponseKey): void {
-  if (json.plainText(keyOpening, listed.key)) json.text('"')
-  else json.text(`{${keyMember(listed.key)}`)
-  if (listed.response !== undefined) appendRead(json, listed.response)
-  json.text('}')
-  discardListed(listed)
+/** Appends `separator` and a listed key, and frees its values. Returns false, and appends nothing, if they have expired. */
+export function appendListed(json: JsonBytes, { key, response }: ListResponseKey, separator = ''): boolean {
+  if (response?.values.length === 0) return false
+  json.text(separator)
+  if (json.plainText(keyOpening, key)) json.character('"')
+  else json.text(`{${keyMember(key)}`)
+  if (response !== undefined) {
+    appendRead(json, response)
+    discardValues(response.values)
+  }
+  json.character('}')
+  return true
 }
 
 /** Returns the memory that a page uses while it is written. */
-function sizeOf(page: ListPage): number {
-  return page.keys.reduce(
-    (sum, { key, response }) =>
-      sum + key.length + (response ? valueBytesOf(response) + readObjectBytes : keyObjectBytes),
-    0,
-  )
+function sizeOf({ keys }: ListPage): number {
+  let bytes = 0
+  for (const listed of keys) {
+    const valueBytes = listed.valueBytes ?? (listed.response && valueBytesOf(listed.response))
+    bytes += listed.key.length + (valueBytes === undefined ? keyObjectBytes : valueBytes + readObjectBytes)
+  }
+  return bytes
 }
 
 /**
@@ -100,6 +109,7 @@ export function listOptionsOf(
     cursor,
     limit,
     values: query.values === true,
+    borrows: true,
     r,
     timeoutMs,
   }
@@ -113,9 +123,9 @@ export function respondWithPage(request: HttpRequest, bucket: ResolvedBucket, op
     // Lists on the fast path may overlap, so they cannot stream. They are short, and go out in one piece.
     const stream = request instanceof NodeHttpRequest ? new ResponseStream(request, 200, headers) : undefined
     const json = stream?.pending ?? new JsonBytes()
-    const append = (listed: ListResponseKey, index: number): string => {
-      if (index > 0) json.text(',')
-      appendListed(json, listed)
+    let separator = ''
+    const append = (listed: ListResponseKey): string => {
+      if (appendListed(json, listed, separator)) separator = ','
       return ''
     }
     const end = (): void => {

@@ -80,7 +80,8 @@ function streamKeys(request: NodeHttpRequest, bucket: ResolvedBucket, query: Rea
     else refuse(request, thrown)
   }
   const appendLine = (listed: ListResponseKey): string => {
-    appendListed(stream.pending, listed)
+    if (!appendListed(stream.pending, listed)) return ''
+    left--
     return '\n'
   }
   const nextPage = (cursor: Uint8Array | undefined): void => {
@@ -97,7 +98,6 @@ function streamKeys(request: NodeHttpRequest, bucket: ResolvedBucket, query: Rea
           stream.write('{"degraded":true}\n')
         }
         stream.writeEach(page.keys, appendLine, () => {
-          left -= page.keys.length
           if (page.cursor === undefined || left <= 0) stream.end()
           else {
             // Send the collected text first, so that it does not wait for the next page.

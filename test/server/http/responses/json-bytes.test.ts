@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { isUtf8 } from 'node:buffer'
 import { test } from 'node:test'
 import { isPlainText } from '../../../../src/base/control-characters.ts'
-import { JsonBytes } from '../../../../src/server/http/responses/json-bytes.ts'
+import { JsonBytes, JsonFragment } from '../../../../src/server/http/responses/json-bytes.ts'
 import { fc } from '../../../support/property.ts'
 
 /** One call of a method, and the text that it must append. */
@@ -36,7 +36,7 @@ function plainTextStep(value: Uint8Array): Step {
   const text = Buffer.from(value).toString()
   const isText = isUtf8(value) && isPlainText(text)
   return {
-    append: (json) => assert.equal(json.plainText(Buffer.from('"'), value), isText),
+    append: (json) => assert.equal(json.plainText(new JsonFragment('"'), value), isText),
     text: isText ? JSON.stringify(text).slice(0, -1) : '',
   }
 }
@@ -44,6 +44,7 @@ function plainTextStep(value: Uint8Array): Step {
 const steps = fc.oneof(
   longTexts.map((text): Step => ({ append: (json) => json.text(text), text })),
   longTexts.map((text): Step => ({ append: (json) => json.bytes(Buffer.from(text)), text })),
+  texts.map((text): Step => ({ append: (json) => json.fragment(new JsonFragment(text)), text })),
   numbers.map((value): Step => ({ append: (json) => json.number(value), text: JSON.stringify(value) })),
   values.map(plainTextStep),
   values.map((value): Step => ({ append: (json) => json.base64(value), text: Buffer.from(value).toString('base64') })),
@@ -69,4 +70,15 @@ test('The bytes equal those of JSON.stringify and Buffer, also while another res
     }),
     { numRuns: 300 },
   )
+})
+
+test('plainText() finds each byte at each place of a word', () => {
+  for (let byte = 0; byte < 256; byte++) {
+    for (let at = 0; at < 7; at++) {
+      const json = new JsonBytes()
+      const { append, text } = plainTextStep(new Uint8Array(7).fill(0x61).with(at, byte))
+      append(json)
+      assert.equal(json.takeText(), text)
+    }
+  }
 })
