@@ -74,6 +74,15 @@ export class CollectionIndex {
     return Math.min(end, this.json.length)
   }
 
+  /** Returns the field with a rank. Undefined if it is malformed. */
+  fieldAt(rank: number): string | undefined {
+    if (!(rank >= 0 && rank < this.count)) return undefined
+    const start = this.#stored.getUint32(offsetPosition(rank), true) + 1
+    const bytes = this.json.subarray(start, closingQuoteAt(this.json, start))
+    this.#work.spend(WorkCost.byte * bytes.length)
+    return decodeString(textOf(bytes), this.#work)
+  }
+
   /** Returns the value of a stored field. Undefined if it is malformed. */
   valueAt(place: FieldPlace): string | undefined {
     if (this.#type === 'set') return ''

@@ -53,6 +53,7 @@ const byteEscapes = Array.from({ length: 0x80 }, (_, low) => encoder.encode(`\\u
 export function decodeItems(bytes: Uint8Array, type: CollectionType, work: WorkMeter): string[] | undefined {
   work.spend(2 * WorkCost.byte * bytes.length)
   const json = textOf(bytes)
+  const hasEscapes = json.includes('\\')
   const items: string[] = []
   let at = skipSpace(bytes, 0)
   if (json[at] !== brackets[type][0]) return undefined
@@ -64,7 +65,7 @@ export function decodeItems(bytes: Uint8Array, type: CollectionType, work: WorkM
     if (bytes[at] !== quote) return undefined
     const start = ++at
     at = closingQuoteAt(bytes, start)
-    const item = decodeString(json.slice(start, at), work)
+    const item = decodeString(json.slice(start, at), work, hasEscapes)
     if (item === undefined) return undefined
     items.push(item)
   }
@@ -111,8 +112,8 @@ export function closingQuoteAt(bytes: Uint8Array, start: number): number {
 }
 
 /** Returns the item that the text between two quotes stands for. Undefined if it is malformed. */
-export function decodeString(text: string, work: WorkMeter): string | undefined {
-  const hasEscape = text.includes('\\')
+export function decodeString(text: string, work: WorkMeter, mayHaveEscape = true): string | undefined {
+  const hasEscape = mayHaveEscape && text.includes('\\')
   work.spend(WorkCost.member + (hasEscape ? WorkCost.member + WorkCost.escapedByte * text.length : 0))
   return hasEscape ? unescaped(text) : text
 }

@@ -6,6 +6,7 @@ import { isSameBytes, noBytes } from '../../base/bytes.ts'
 import { allocateCollection, jsonStartOf, offsetPosition } from '../versions/collection-format.ts'
 import { CollectionIndex, type FieldChange } from './collection-index.ts'
 import { type CollectionType, decodeItems, encodeString } from './collection-json.ts'
+import { FieldPositions } from './field-positions.ts'
 import { Refusal } from './reply.ts'
 import { WorkCost, type WorkMeter } from './work.ts'
 
@@ -22,10 +23,12 @@ export class Collection {
   readonly #work: WorkMeter
   /** The changes to the indexed fields. Appended fields are in their order. */
   readonly #changes = new Map<string, Change>()
-  /** All current fields, once a command has needed them. */
-  #decoded: Map<string, string> | undefined
-  /** The value was stored without an index. Its first edit turns all fields into changes. */
-  #needsIndex: boolean
+  /** The items of the stored form, once a command has needed all of them. */
+  #storedItems: readonly string[] | undefined
+  /** The fields of a value that was stored without an index. Its first edit turns them into changes. */
+  #unindexed: Map<string, string> | undefined
+  /** Undefined until a command chooses fields at random. */
+  #positions: FieldPositions | undefined
   size: number
   #jsonBytes: number
 
@@ -35,8 +38,8 @@ export class Collection {
     this.#work = work
     this.#index = new CollectionIndex(type, stored ?? noBytes, work)
     const { count, json } = this.#index
-    this.#needsIndex = stored !== undefined && count === 0
-    this.size = this.#needsIndex ? this.#decode().size : count
+    if (stored !== undefined && count === 0) this.#unindexed = this.#decodeUnindexed()
+    this.size = this.#unindexed?.size ?? count
     // The closing bracket takes the place of the last entry's comma.
     this.#jsonBytes = count === 0 ? 1 : json.length
   }
@@ -44,7 +47,7 @@ export class Collection {
   /** @throws Refusal */
   get(field: string): string | undefined {
     this.#work.spendOnLookup(field)
-    if (this.#decoded !== undefined) return this.#decoded.get(field)
+    if (this.#unindexed !== undefined) return this.#unindexed.get(field)
     const change = this.#changes.get(field)
     if (change !== undefined) return change.value
     const place = this.#index.find(encodeString(field, this.#work))
@@ -52,21 +55,77 @@ export class Collection {
   }
 
   has(field: string): boolean {
-    if (this.#decoded !== undefined || this.#changes.has(field)) return this.get(field) !== undefined
+    if (this.#unindexed !== undefined || this.#changes.has(field)) return this.get(field) !== undefined
     this.#work.spendOnLookup(field)
     return this.#index.find(encodeString(field, this.#work)).start >= 0
   }
 
-  /** Returns the fields or members in the order in which they were added. */
-  fields(): string[] {
+  /**
+   * Returns the members of a set, or each field of a hash followed by its value, in the order in
+   * which they were added. @throws Refusal
+   */
+  items(): readonly string[] {
     this.#work.spend(WorkCost.listedMember * this.size)
-    return [...this.#decode().keys()]
+    const items: string[] = []
+    const add = (field: string, value: string | undefined): void => {
+      if (value === undefined) return
+      items.push(field)
+      if (this.type === 'hash') items.push(value)
+    }
+    if (this.#unindexed !== undefined) {
+      for (const [field, value] of this.#unindexed) add(field, value)
+      return items
+    }
+    this.#storedItems ??= this.#index.count === 0 ? [] : this.#decode()
+    if (this.#changes.size === 0) return this.#storedItems
+    this.#forEachIn(this.#storedItems, (field, value) => {
+      const change = this.#changes.get(field)
+      if (change?.isAppended !== true) add(field, change === undefined ? value : change.value)
+    })
+    this.#work.spend(WorkCost.listedMember * this.#changes.size)
+    for (const [field, { value, isAppended }] of this.#changes) if (isAppended) add(field, value)
+    return items
   }
 
-  /** Returns the values in the order of `fields`. */
-  values(): string[] {
-    this.#work.spend(WorkCost.listedMember * this.size)
-    return [...this.#decode().values()]
+  /** Returns the fields or members in the order of `items`. */
+  fields(): readonly string[] {
+    return this.#column(0)
+  }
+
+  /** Returns the values of a hash in the order of `items`. */
+  values(): readonly string[] {
+    return this.#column(1)
+  }
+
+  #column(first: number): readonly string[] {
+    const items = this.items()
+    if (this.type === 'set') return items
+    const column: string[] = []
+    for (let at = first; at < items.length; at += 2) column.push(items[at]!)
+    return column
+  }
+
+  /**
+   * Returns the fields at positions below `size`, and decodes no others. Each field has one
+   * position, in no particular order. @throws Refusal
+   */
+  fieldsAt(positions: readonly number[]): string[] {
+    this.#positions ??= this.#currentPositions()
+    const known = new Map<number, string>()
+    return positions.map((position) => {
+      const id = known.get(position) ?? this.#positions!.at(position)
+      const field = typeof id === 'string' ? id : (this.#index.fieldAt(id) ?? this.#refuse())
+      known.set(position, field)
+      return field
+    })
+  }
+
+  /** The work meter has been charged more than this for each of the fields and changes. */
+  #currentPositions(): FieldPositions {
+    const positions = new FieldPositions(this.#index.count)
+    for (const field of this.#unindexed?.keys() ?? []) positions.add(field)
+    for (const [field, change] of this.#changes) reposition(positions, field, change, change.start >= 0)
+    return positions
   }
 
   /**
@@ -74,10 +133,10 @@ export class Collection {
    * The collection changes only when `apply` is called.
    */
   plan(edit: CollectionEdit): { readonly size: number; readonly bytes: number; readonly apply: () => void } {
-    if (this.#needsIndex) {
-      const all = this.#planFrom(0, this.#decode())
-      this.#decoded = undefined
-      this.#needsIndex = false
+    if (this.#unindexed !== undefined) {
+      const all = this.#planFrom(0, this.#unindexed)
+      this.#unindexed = undefined
+      this.#positions = undefined
       all.apply()
     }
     return this.#planFrom(this.size, edit)
@@ -116,8 +175,7 @@ export class Collection {
       for (const [field, change, existed] of planned) {
         if (!existed) this.#changes.delete(field)
         this.#changes.set(field, change)
-        if (change.value === undefined) this.#decoded?.delete(field)
-        else this.#decoded?.set(field, change.value)
+        if (this.#positions !== undefined) reposition(this.#positions, field, change, existed)
       }
     }
     return { size, bytes, apply }
@@ -136,22 +194,23 @@ export class Collection {
     return this.#index.spliced([...this.#changes.values()])
   }
 
-  #decode(): Map<string, string> {
-    if (this.#decoded !== undefined) return this.#decoded
-    const { count, json } = this.#index
-    const items = count > 0 || this.#needsIndex ? (decodeItems(json, this.type, this.#work) ?? this.#refuse()) : []
+  #decode(): string[] {
+    return decodeItems(this.#index.json, this.type, this.#work) ?? this.#refuse()
+  }
+
+  /** JSON from another program may repeat a field. Its last value counts. */
+  #decodeUnindexed(): Map<string, string> {
     const fields = new Map<string, string>()
+    this.#forEachIn(this.#decode(), (field, value) => fields.set(field, value))
+    return fields
+  }
+
+  /** Charges the work meter for one lookup of each field. */
+  #forEachIn(items: readonly string[], visit: (field: string, value: string) => void): void {
     for (let at = 0; at < items.length; at++) {
       this.#work.spendOnLookup(items[at]!)
-      fields.set(items[at]!, this.type === 'hash' ? items[++at]! : '')
+      visit(items[at]!, this.type === 'hash' ? items[++at]! : '')
     }
-    for (const [field, { value, isAppended }] of this.#changes) {
-      this.#work.spendOnLookup(field)
-      if (value === undefined || isAppended) fields.delete(field)
-      if (value !== undefined) fields.set(field, value)
-    }
-    this.#decoded = fields
-    return fields
   }
 
   #refuse(): never {
@@ -160,6 +219,12 @@ export class Collection {
       `ERR the key has the content type of a ${type}, but is not a JSON ${forms[type]} of strings; replace or delete it`,
     )
   }
+}
+
+function reposition(positions: FieldPositions, field: string, { rank, start, value }: Change, existed: boolean): void {
+  const id = start >= 0 ? rank : field
+  if (existed && value === undefined) positions.remove(id)
+  else if (!existed && value !== undefined) positions.add(id)
 }
 
 const bitsOf = (count: number): number => 32 - Math.clz32(count)

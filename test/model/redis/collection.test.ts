@@ -48,8 +48,11 @@ test('Collections: edits act like those of a Map, and equal fields give equal by
         for (const [field, value] of edit) value === undefined ? model.delete(field) : model.set(field, value)
         assert.equal(size, model.size)
       }
-      if (next === 'list')
-        assert.deepEqual([collection.fields(), collection.values()], [[...model.keys()], [...model.values()]])
+      if (next === 'list') {
+        assert.deepEqual(collection.fields(), [...model.keys()])
+        assert.deepEqual(collection.items(), type === 'set' ? [...model.keys()] : [...model].flat())
+        if (type === 'hash') assert.deepEqual(collection.values(), [...model.values()])
+      }
       if (next.startsWith('store') && model.size > 0) {
         const stored = collection.encode()
         const json = stored.subarray(jsonStartOf(stored))
@@ -58,6 +61,8 @@ test('Collections: edits act like those of a Map, and equal fields give equal by
         collection = new Collection(type, next === 'store' ? stored : json, new WorkMeter())
       }
       assert.equal(collection.size, model.size)
+      if (next !== 'nothing')
+        assert.deepEqual(collection.fieldsAt([...Array(model.size).keys()]).sort(), [...model.keys()].sort())
       for (const field of names)
         assert.deepEqual([collection.get(field), collection.has(field)], [model.get(field), model.has(field)])
     }

@@ -68,6 +68,29 @@ test('Work: a read of one field does not grow with the collection', () => {
   }
 })
 
+test('Work: random members, and the difference of a small set, do not decode a large collection', () => {
+  large.put('few', setContentType, storedSetOf(['7', 'none']))
+  for (const line of ['srandmember s', 'srandmember s -5', 'hrandfield h 5 withvalues', 'sdiff few s']) {
+    const { replies, workUnits } = run([line])
+    assert.ok(replies.length === 1 && !isError(replies[0]!) && workUnits < 5000, `${line}: ${workUnits}`)
+  }
+  assert.deepEqual(large.run('sdiff few s'), ['none'])
+  assert.ok(run(times(50, () => 'spop s')).workUnits < 1.05 * run(['srem s 7']).workUnits)
+})
+
+test('Work: a transaction can pop each member of a set', () => {
+  large.put('popped', setContentType, storedSetOf(times(3000, String)))
+  const { replies, changes, workUnits } = run(times(3000, () => 'spop popped'))
+  assert.deepEqual([replies.length, [...changes]], [3000, [['popped', undefined]]])
+  assert.ok(workUnits < 3000 * 1000, `${workUnits}`)
+})
+
+test('Work: a read of all fields looks up none of them', () => {
+  const bytes = large.contents.get('h')!.value.length
+  // Each of the fields and values is decoded, and put into the reply.
+  assert.ok(run(['hgetall h']).workUnits < 2 * 40_000 * WorkCost.member + 3 * WorkCost.byte * bytes)
+})
+
 test('Work: a write of one field costs about one copy of the value', () => {
   for (const line of [
     'hset h field7 2',

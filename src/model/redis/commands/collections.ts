@@ -49,7 +49,9 @@ export function remove(keyspace: Keyspace, key: string, type: CollectionType, fi
 
 /** Charges the work meter for putting stored items into a reply, and returns them. */
 export function replied({ work }: Keyspace, items: readonly string[]): readonly string[] {
-  for (const { length } of items) work.spend(WorkCost.member + WorkCost.byte * length)
+  let bytes = 0
+  for (const item of items) bytes += item.length
+  work.spend(WorkCost.member * items.length + WorkCost.byte * bytes)
   return items
 }
 
@@ -62,25 +64,25 @@ export function sampleCountOf(text: string): number {
 }
 
 /**
- * Returns up to `count` different items at random. A negative count allows repeats, and returns
- * exactly `-count` items.
+ * Returns up to `count` different fields or members at random. A negative count allows repeats, and
+ * returns exactly `-count` of them.
  */
-export function sampleOf<Item>(keyspace: Keyspace, items: Item[], count: number): Item[] {
-  if (count >= items.length || items.length === 0) return items
-  const { random } = keyspace
-  if (count < 0) {
-    if (-count * replyBytes('') > RedisLimits.replyBytesMax) throw replyTooLarge
-    keyspace.work.spend(WorkCost.member * -count)
-    return Array.from({ length: -count }, () => random.pick(items))
-  }
-  keyspace.work.spend(WorkCost.member * count)
-  return Array.from({ length: count }, () => {
-    const index = random.below(items.length)
-    const item = items[index]!
-    items[index] = items.at(-1)!
-    items.pop()
-    return item
+export function sampleOf({ random, work }: Keyspace, collection: Collection, count: number): readonly string[] {
+  const { size } = collection
+  if (count >= size || size === 0) return collection.fields()
+  if (-count * replyBytes('') > RedisLimits.replyBytesMax) throw replyTooLarge
+  work.spend(WorkCost.member * Math.abs(count))
+  if (count < 0) return collection.fieldsAt(Array.from({ length: -count }, () => random.below(size)))
+  // The first steps of a Fisher-Yates shuffle, which stores only the positions that it has moved.
+  const moved = new Map<number, number>()
+  const positions = Array.from({ length: count }, (_, taken) => {
+    const last = size - 1 - taken
+    const drawn = random.below(last + 1)
+    const position = moved.get(drawn) ?? drawn
+    moved.set(drawn, moved.get(last) ?? last)
+    return position
   })
+  return collection.fieldsAt(positions)
 }
 
 /** Returns all matches at once, as Redis does for small values. */
@@ -91,10 +93,11 @@ export function scan(keyspace: Keyspace, args: Args, type: CollectionType): Repl
   const isHash = type === 'hash'
   const { pattern, hasValues } = scanOptionsOf(args, 3, isHash ? 'novalues' : undefined)
   const found: string[] = []
-  for (const field of collection.fields()) {
-    if (pattern !== undefined && !matchesGlob(pattern, field, keyspace.work)) continue
-    found.push(field)
-    if (isHash && hasValues) found.push(collection.get(field)!)
+  const items = collection.items()
+  for (let at = 0; at < items.length; at += isHash ? 2 : 1) {
+    if (pattern !== undefined && !matchesGlob(pattern, items[at]!, keyspace.work)) continue
+    found.push(items[at]!)
+    if (isHash && hasValues) found.push(items[at + 1]!)
   }
   return ['0', replied(keyspace, found)]
 }

@@ -34,14 +34,6 @@ function setNewField(keyspace: Keyspace, args: Args): number {
   return 1
 }
 
-/** Returns each field, followed by its value. */
-function pairsOf(hash: Collection): string[] {
-  const values = hash.values()
-  const items: string[] = []
-  for (const [index, field] of hash.fields().entries()) items.push(field, values[index]!)
-  return items
-}
-
 function increment(keyspace: Keyspace, args: Args): bigint {
   const amount = bigIntegerOf(args[3]!)
   const hash = hashAt(keyspace, args[1]!)
@@ -70,7 +62,7 @@ function randomFields(keyspace: Keyspace, args: Args): Reply {
   if (args.length > 4 || (hasValues && args[3]!.toLowerCase() !== 'withvalues')) throw syntaxError
   if (hasValues && !isInRange(2n * BigInt(args[2]!.replace('-', '')))) throw new Refusal('ERR value is out of range')
   const hash = hashAt(keyspace, args[1]!)
-  const fields = sampleOf(keyspace, hash.fields(), count)
+  const fields = sampleOf(keyspace, hash, count)
   if (args.length === 2) return fields[0] ?? null
   if (!hasValues) return replied(keyspace, fields)
   const items: string[] = []
@@ -147,7 +139,7 @@ export const hashCommands = commandsOf('hash', [
     replied(keyspace, hash.values()),
   ),
   reader('hgetall', 2, 'key', 'Returns all fields with their values.', (hash, _, keyspace) =>
-    mapOf(replied(keyspace, pairsOf(hash))),
+    mapOf(replied(keyspace, hash.items())),
   ),
   {
     name: 'hrandfield',

@@ -41,7 +41,7 @@ function integerFrom(min: number, text: string, problem: string): number {
 function pop(keyspace: Keyspace, args: Args): Reply {
   if (args.length > 3) throw syntaxError
   const count = integerFrom(0, args[2] ?? '1', 'value is out of range, must be positive')
-  const popped = sampleOf(keyspace, setAt(keyspace, args[1]!).fields(), count)
+  const popped = sampleOf(keyspace, setAt(keyspace, args[1]!), count)
   remove(keyspace, args[1]!, 'set', popped)
   return args.length === 2 ? (popped[0] ?? null) : setOf(popped)
 }
@@ -49,7 +49,7 @@ function pop(keyspace: Keyspace, args: Args): Reply {
 function randomMembers(keyspace: Keyspace, args: Args): Reply {
   if (args.length > 3) throw syntaxError
   const count = sampleCountOf(args[2] ?? '1')
-  const chosen = replied(keyspace, sampleOf(keyspace, setAt(keyspace, args[1]!).fields(), count))
+  const chosen = replied(keyspace, sampleOf(keyspace, setAt(keyspace, args[1]!), count))
   return args.length === 2 ? (chosen[0] ?? null) : chosen
 }
 
@@ -76,16 +76,20 @@ const unite: Operation = ({ work }, first, others) => {
   return [...members]
 }
 
+/** A search in a set costs about as much as listing this many of its members. */
+const membersPerSearch = 4
+
 /**
- * Computes the set difference. The work grows with the sum of the sets' sizes. Looking up each
- * member in each other set would cost members times sets.
+ * Computes the set difference. It searches a much larger set for the remaining members, and lists
+ * any other set. Searching each set for each member would cost members times sets.
  */
 const subtract: Operation = ({ work }, first, others) => {
   const all = first.fields()
   for (const member of all) work.spendOnLookup(member)
   const members = new Set(all)
   for (const set of others) {
-    for (const member of set.fields()) {
+    const isLarger = set.size > membersPerSearch * members.size
+    for (const member of isLarger ? [...members].filter((each) => set.has(each)) : set.fields()) {
       work.spendOnLookup(member)
       members.delete(member)
     }
