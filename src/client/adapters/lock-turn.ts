@@ -30,6 +30,12 @@ export function pollPauseMs(isFirst: boolean, firstForMs: number, leaseMs: numbe
   return isFirst ? Math.min(pauseMsMin + firstForMs / 8, leaseMs / 3, pauseMsMax) : pauseMsMax
 }
 
+/**
+ * Returns a further bound on the pause of the oldest waiter in each process. The waiters before it
+ * may need the lock only briefly, so it pauses no longer than it has waited.
+ */
+export const earlyPauseMs = (waitedMs: number): number => pauseMsMin + waitedMs
+
 /** The reservation of a lock, as one waiter sees it. */
 export class Turn {
   readonly #bucket: Bucket

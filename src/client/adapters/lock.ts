@@ -10,7 +10,7 @@
  * The key holds a random id of its owner. Any write can fail with an unknown outcome, and can apply
  * later. So each write has a condition, and after a failure a read tells which owner has the key. A
  * late write can therefore keep a lock taken for one more lease, but never changes the lease of
- * another owner. lock-turn.ts decides which waiter comes next.
+ * another owner. lock-turn.ts decides which waiter comes next, and lock-waiters.ts wakes it.
  *
  * @module sunwise/lock
  */
@@ -21,7 +21,8 @@ import { Limits } from '../../config.ts'
 import { clearTimeout, performance, setTimeout, sleep, type Timer } from '../../os/real-time.ts'
 import type { Bucket, CallOptions, Store } from '../api/store.ts'
 import { type AdapterOptions, bucketOf, ifConditionHolds, keySpaceOf } from './key-space.ts'
-import { pauseMsMax, pollPauseMs, Turn } from './lock-turn.ts'
+import { earlyPauseMs, pauseMsMax, pollPauseMs, Turn } from './lock-turn.ts'
+import { LocalWaiter } from './lock-waiters.ts'
 
 /** The options of `acquireLock` and `tryLock`. @interface */
 export type LockOptions = Omit<AdapterOptions, 'timeoutMs'> & {
@@ -71,6 +72,7 @@ class Waiter {
   readonly #bucket: Bucket
   readonly #lease: Lease
   readonly #turn: Turn
+  readonly #local: LocalWaiter
   readonly #timeoutMs: number
   readonly #deadlineMs: number
   readonly #signal: AbortSignal | undefined
@@ -80,11 +82,13 @@ class Waiter {
     const keys = keySpaceOf(store, others, defaults, { ttlMs: true, signal: true })
     const { ttlMs = 10_000, signal } = options
     checkArguments(name, ttlMs, timeoutMs)
+    const key = keys.storedKey(name)
     this.#name = name
     this.#bucket = keys.bucket
     // The holder has its own queues, because the polls of many waiters must not delay a renewal.
-    this.#lease = new Lease(bucketOf(store, keys.bucket.name, 'lock holders'), keys.storedKey(name), ttlMs)
+    this.#lease = new Lease(bucketOf(store, keys.bucket.name, 'lock holders'), key, ttlMs)
     this.#turn = new Turn(keys.bucket, keys.companion('next').storedKey(name), ttlMs)
+    this.#local = new LocalWaiter(store, keys.bucket.name, key, signal)
     this.#timeoutMs = timeoutMs
     this.#deadlineMs = performance.now() + timeoutMs
     this.#signal = signal
@@ -93,9 +97,11 @@ class Waiter {
   /** Without `waits`, returns undefined if the lock is not free. It then retries only after failures. */
   async acquire({ waits }: { readonly waits: boolean }): Promise<Lock | undefined> {
     try {
-      return await this.#pollUntilDeadline(waits)
+      return await this.#pollUntilDeadline(waits).finally(() => this.#local.leave())
     } catch (error) {
       await this.#abandon()
+      // This waiter may have been woken for a free lock.
+      this.#local.wakeOldest()
       throw error
     }
   }
@@ -103,6 +109,8 @@ class Waiter {
   async #pollUntilDeadline(waits: boolean): Promise<Lock | undefined> {
     /** When this waiter began, or was last behind another one. */
     let firstSinceMs = performance.now()
+    /** When this waiter began, or was last woken. */
+    let wokenAtMs = firstSinceMs
     for (;;) {
       this.#checkSignal()
       let failure: unknown
@@ -115,7 +123,7 @@ class Waiter {
         if (token !== undefined) {
           await this.#turn.withdraw(this.#limits())
           // After a pause of this process, the lease may be over already.
-          if (this.#lease.leftMs > 0) return new Lock(this.#name, token, this.#lease)
+          if (this.#lease.leftMs > 0) return new Lock(this.#name, token, this.#lease, () => this.#local.wakeOldest())
         } else if (!waits) return undefined
         else if (isFirst) await this.#turn.reserve(this.#limits())
       } catch (error) {
@@ -125,8 +133,10 @@ class Waiter {
       const nowMs = performance.now()
       if (nowMs >= this.#deadlineMs) throw failure ?? this.#timeoutError()
       if (!isFirst) firstSinceMs = nowMs
-      const pauseMs = pollPauseMs(isFirst, nowMs - firstSinceMs, this.#lease.ttlMs)
-      await sleep(Math.min(this.#deadlineMs - nowMs, Math.random() * pauseMs), this.#signal)
+      let pauseMs = pollPauseMs(isFirst, nowMs - firstSinceMs, this.#lease.ttlMs)
+      if (failure === undefined && this.#local.isOldest) pauseMs = Math.min(pauseMs, earlyPauseMs(nowMs - wokenAtMs))
+      const isWoken = await this.#local.pause(Math.min(this.#deadlineMs - nowMs, Math.random() * pauseMs))
+      if (isWoken) wokenAtMs = performance.now()
     }
   }
 
@@ -249,6 +259,7 @@ class Lock implements AsyncDisposable {
    */
   readonly token: string
   readonly #lease: Lease
+  readonly #onFreed: () => void
   readonly #ended = new AbortController()
   readonly #renewals: Promise<void>
   #expiry: Timer | undefined
@@ -256,10 +267,11 @@ class Lock implements AsyncDisposable {
   #released: Promise<void> | undefined
 
   /** @internal Use `acquireLock` instead. */
-  constructor(name: string, token: string, lease: Lease) {
+  constructor(name: string, token: string, lease: Lease, onFreed: () => void) {
     this.name = name
     this.token = token
     this.#lease = lease
+    this.#onFreed = onFreed
     this.#watchExpiry()
     this.#renewals = this.#renew()
   }
@@ -289,7 +301,8 @@ class Lock implements AsyncDisposable {
     await this.#renewals
     for (let attempt = 1; ; attempt++) {
       try {
-        return await this.#lease.remove()
+        await this.#lease.remove()
+        return this.#onFreed()
       } catch (error) {
         if (!isRetryable(error) || attempt === releaseAttemptsMax) throw error
       }

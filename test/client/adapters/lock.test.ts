@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { acquireLock, type LockOptions, tryLock } from '../../../src/client/adapters/lock.ts'
+import { acquireLock, type Lock, type LockOptions, tryLock } from '../../../src/client/adapters/lock.ts'
 import type { Bucket, Store } from '../../../src/client/api/store.ts'
 import { hasCode, rejectsWith } from '../../support/errors.ts'
 import { until, within } from '../../support/wait.ts'
@@ -126,6 +126,39 @@ test('Lock: acquire and release (slow)', (t) =>
       assert.equal((await entryOf(store))!.etag, next.token)
     },
   }))
+
+test('Lock: a release wakes the waiters of its store one by one, the oldest first (slow)', async (t) => {
+  await using stores = await openStores()
+  let [started, ended] = [0, 0]
+  const store = intercepted(stores.embedded, (_, call) => {
+    started++
+    return call().finally(() => ended++)
+  })
+  const holder = await acquireLock(store, 'a', long)
+  // Each pause lasts until the waiter's deadline, so only a wake-up ends it.
+  t.mock.method(Math, 'random', () => 1e9)
+  const order: number[] = []
+  const stops = Array.from({ length: 5 }, () => new AbortController())
+  t.after(() => {
+    for (const stop of stops) stop.abort()
+  })
+  const turns: Promise<unknown>[] = []
+  for (const [index, { signal }] of stops.entries()) {
+    const before = started
+    const waiting = acquireLock(store, 'a', { ...long, timeoutMs: 600_000, signal })
+    const take = (lock: Lock): Promise<void> => {
+      order.push(index)
+      return lock.release()
+    }
+    turns.push(waiting.then(take))
+    await until('the waiter pauses', () => started > before && started === ended)
+  }
+  stops[2]!.abort()
+  await rejectsWith(turns.splice(2, 1)[0]!, 'ABORTED', 'none')
+  await holder.release()
+  await within('all waiters have had the lock', Promise.all(turns))
+  assert.deepEqual(order, [0, 1, 3, 4])
+})
 
 test('Lock: renewal and loss (slow)', (t) =>
   runChecks(t, {
