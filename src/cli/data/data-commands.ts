@@ -25,6 +25,7 @@ import {
   parsedOption,
   textOption,
 } from '../command-context.ts'
+import { LinePrinter } from '../line-printer.ts'
 import { integerFrom } from '../settings.ts'
 import { jsonText, note, print } from '../terminal.ts'
 import { degradedWarner } from './degraded-warning.ts'
@@ -309,16 +310,21 @@ export async function listCommand(context: CommandContext, prefix?: string): Pro
     ...(prefix !== undefined && { prefix: keyOf(context, prefix) }),
     limit,
   })
-  for await (const { keyBytes: key, values: stored, etag } of listed) {
-    const winner = stored?.[0]
-    let line = lineText(key)
-    if (context.output === 'json') {
-      line = jsonText({ ...keyMember(key), ...(winner && valueMembers(winner)), etag, siblings: stored?.length })
-    } else if (winner !== undefined) line += `\t${lineText(winner.value)}`
-    if (!(await print(context.terminal.stdout, `${line}\n`))) return
-    if (context.output === 'text' && stored !== undefined && stored.length > 1) {
+  const lines = new LinePrinter(context.terminal.stdout)
+  try {
+    for await (const { keyBytes: key, values: stored, etag } of listed) {
+      const winner = stored?.[0]
+      const line =
+        context.output === 'json'
+          ? jsonText({ ...keyMember(key), ...(winner && valueMembers(winner)), etag, siblings: stored?.length })
+          : lineText(key) + (winner === undefined ? '' : `\t${lineText(winner.value)}`)
+      if (!(await lines.add(line))) return
+      if (context.output === 'json' || stored === undefined || stored.length < 2) continue
+      if (!(await lines.flush())) return
       note(context.terminal, `${lineText(key)} has ${stored.length} siblings; this is the winner, get --all shows all`)
     }
+  } finally {
+    await lines.flush()
   }
 }
 
