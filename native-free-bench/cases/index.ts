@@ -8,7 +8,7 @@ import { clusterGet, clusterPut } from './cluster-get-put.ts'
 import { clusterIdle } from './cluster-idle.ts'
 import { clusterOverload } from './cluster-overload.ts'
 import { coldGetConcurrent } from './cold-get.ts'
-import { everyCall } from './every-call.ts'
+import { everyCallCases } from './every-call.ts'
 import { everydayCases } from './everyday.ts'
 import { httpGet, httpPut } from './http-get-put.ts'
 import { largeCluster, largeNode, soak } from './long-runs.ts'
@@ -32,7 +32,7 @@ import { ycsb } from './ycsb.ts'
 
 export const allCases: readonly Case[] = [
   ...everydayCases,
-  everyCall,
+  ...everyCallCases,
   ...[memoryGet, tableGet, coldGetConcurrent, syncedPut, unsyncedPut, tableFill1kb],
   ...ycsb,
   ...[httpGet, httpPut, clientGet, clientPut, shardScaling],

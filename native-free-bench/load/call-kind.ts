@@ -1,8 +1,15 @@
 /** What the lists of calls of the case `every-call` share. */
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 
-/** `keys` is a multiple of 100. */
-export type CallSizes = { readonly keys: number; readonly members: number }
+export type CallSizes = {
+  /** A multiple of 100. */
+  readonly keys: number
+  readonly members: number
+  /** The keys that the command line imports, lists and exports. */
+  readonly records: number
+  /** The keys of the large database of DBSIZE. A multiple of 100. */
+  readonly countedKeys: number
+}
 
 /** One call on a system. It checks what it reads. `index` counts the calls of a round. */
 export type Call<Target> = (target: Target, index: number) => Promise<unknown>

@@ -1,5 +1,6 @@
 /** The kinds of Redis commands that the case `every-call` times. Sunwise and Valkey get the same ones. */
 import assert from 'node:assert/strict'
+import { setTimeout as delay } from 'node:timers/promises'
 import type { Redis } from 'ioredis'
 import { type CallKind, type CallSizes, numbered, pick, smallValue } from './call-kind.ts'
 
@@ -42,6 +43,12 @@ function collectionCalls(size: number, label: string): CallKind<Redis>[] {
       call: async (redis) => assert.equal(Object.keys(await redis.hgetall(hash + pick(20))).length, size),
     },
     { name: `SISMEMBER, ${label}`, call: async (redis) => assert.equal(await redis.sismember(...field(set)), 1) },
+    {
+      name: `SMEMBERS, ${label}`,
+      inFlight: 4,
+      call: async (redis) => assert.equal((await redis.smembers(set + pick(20))).length, size),
+    },
+    { name: `SRANDMEMBER, ${label}`, call: async (redis) => assert.ok(await redis.srandmember(set + pick(20))) },
   ]
 }
 
@@ -78,10 +85,30 @@ export function redisCalls({ members }: CallSizes): CallKind<Redis>[] {
     ...collectionCalls(20, '20 members'),
     ...collectionCalls(members, `${members.toLocaleString('en')} members`),
     { name: 'PUBLISH without subscribers', call: (redis) => redis.publish('news', smallValue) },
+    dbsizeCall('DBSIZE, small database'),
   ]
 }
 
+const dbsizeCall = (name: string): CallKind<Redis> => ({
+  name,
+  inFlight: 1,
+  call: async (redis) => assert.ok(await redis.dbsize()),
+})
+
+/** The number of a second database, which has only the `countedKeys`. */
+export const countedDatabase = 1
+
+export async function loadCountedKeys(redis: Redis, { countedKeys }: CallSizes): Promise<void> {
+  for (let start = 0; start < countedKeys; start += 100)
+    await redis.mset(numbered(`counted:${start}:`, 100).flatMap((key) => [key, '1']))
+}
+
+export function countedCalls({ countedKeys }: CallSizes): CallKind<Redis>[] {
+  return [dbsizeCall(`DBSIZE, ${countedKeys.toLocaleString('en')} keys`)]
+}
+
+/** Retries every 10 ms while the lock is taken. */
 export async function lockAndRelease(redis: Redis, key: string): Promise<void> {
-  assert.equal(await redis.set(key, 'holder', 'PX', 10_000, 'NX'), 'OK')
+  while ((await redis.set(key, 'holder', 'PX', 10_000, 'NX')) === null) await delay(10)
   assert.equal(await redis.eval(release, 1, key, 'holder'), 1)
 }

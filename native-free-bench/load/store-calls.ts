@@ -168,6 +168,12 @@ export const adapterCalls: readonly (CallKind<Adapters> & { readonly valkey: Cal
     valkey: (redis, index) => lockAndRelease(redis, `job:${index}`),
   },
   {
+    name: 'one lock for 8 callers at once',
+    inFlight: 1,
+    call: (adapters, index) => Promise.all(Array.from({ length: 8 }, () => adapters.lockAndRelease(`job:${index}`))),
+    valkey: (redis, index) => Promise.all(Array.from({ length: 8 }, () => lockAndRelease(redis, `job:${index}`))),
+  },
+  {
     name: 'rate limit',
     call: ({ limiter }) => limiter.increment(`client:${pick(3000)}`),
     valkey: (redis) => redis.eval(fixedWindow, 1, `client:${pick(3000)}`),

@@ -1,11 +1,13 @@
 /** Starts, measures and stops the server processes of one system. */
-import { type ChildProcess, spawn } from 'node:child_process'
+import { type ChildProcess, execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { setTimeout as delay } from 'node:timers/promises'
+import { promisify } from 'node:util'
 import { cpuMicrosOf } from '../harness/machine.ts'
 
 const waitMsMax = 120_000
 const pollMs = 50
+const outputBytesMax = 64 * 2 ** 20
 
 /** Node flags for child processes. With `node --cpu-prof`, every thread writes a profile. */
 export const profilerFlags = process.execArgv.filter((flag) => flag.startsWith('--cpu-prof'))
@@ -67,6 +69,13 @@ export class Processes {
     for (const child of this.#running) child.kill(profilerFlags.length > 0 ? 'SIGTERM' : 'SIGKILL')
     await Promise.all(exits)
   }
+}
+
+/** Runs a program to its end, and returns its output. Rejects if it fails. */
+export async function runProgram(program: string, args: readonly string[], input?: string): Promise<string> {
+  const result = promisify(execFile)(program, args, { maxBuffer: outputBytesMax })
+  result.child.stdin!.end(input)
+  return (await result).stdout
 }
 
 /** Polls until `isTrue` resolves to true. A rejection counts as false. */

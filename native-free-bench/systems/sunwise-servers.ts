@@ -1,16 +1,15 @@
 /** Processes of `sunwise start`, with one shard unless a case decides otherwise. */
-import { type ChildProcess, execFile } from 'node:child_process'
+import type { ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Readable } from 'node:stream'
-import { promisify } from 'node:util'
 import type { ConnectOptions } from '../../src/client/connect.ts'
 import { unusedPort } from '../../test/support/unused-port.ts'
 import { builtFile, connect } from '../harness/build.ts'
 import { type Dataset, keyText } from '../load/dataset.ts'
 import { putAll } from './fill.ts'
-import { Processes, waitUntil, waitUntilOk } from './processes.ts'
+import { Processes, runProgram, waitUntil, waitUntilOk } from './processes.ts'
 import { loadRecords } from './redis.ts'
 import type { Servers } from './server-under-load.ts'
 
@@ -104,10 +103,8 @@ export class SunwiseNode {
 export type Security = 'token' | 'token and TLS'
 
 /** Runs a command of `sunwise`, and returns its output. */
-export async function runCommand(args: readonly string[], input = ''): Promise<string> {
-  const result = promisify(execFile)(process.execPath, [builtFile('main.js'), ...args])
-  result.child.stdin!.end(input)
-  return (await result).stdout
+export function runCommand(args: readonly string[], input?: string): Promise<string> {
+  return runProgram(process.execPath, [builtFile('main.js'), ...args], input)
 }
 
 /** Starts one server that is in no cluster. Returns its port, and what a client needs to use it. */
