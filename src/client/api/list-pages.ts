@@ -13,6 +13,8 @@ import type { Page, PageRequest, Transport } from './transport.ts'
 
 /** Keys in the first page of a list with values, whose sizes are not known yet. */
 const firstPageKeys = 64
+/** Keys in a page of small values. Each request costs the server as much as some hundred keys. */
+const pageKeysMax = 4096
 /** Pages with fewer bytes of values grow, and pages with more shrink. */
 const pageBytes = { least: 2 * 1024 * 1024, most: 16 * 1024 * 1024 } as const
 
@@ -117,7 +119,9 @@ export class ListPages {
     let bytes = 0
     for (const { response } of page.keys) for (const { value } of response?.values ?? []) bytes += value.length
     this.#bytes += bytes
-    if (bytes < pageBytes.least) this.#pageKeys = Math.min(Limits.listLimitDefault, this.#pageKeys * 2)
+    // A page without values must fit into one batch of `clear`.
+    const keysMax = this.#request.values ? pageKeysMax : Limits.listLimitDefault
+    if (bytes < pageBytes.least) this.#pageKeys = Math.min(keysMax, this.#pageKeys * 2)
     else if (bytes > pageBytes.most) this.#pageKeys = Math.max(1, this.#pageKeys >> 1)
     return page.keys.filter(({ response }) => response?.values.length !== 0)
   }

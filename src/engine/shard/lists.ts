@@ -295,9 +295,10 @@ export class Lists {
       }
       const hasOneVersion = cursor.load(u8, i32, at, actors)
       if (!withValues) cursor.value.length = 0
-      if (hasOneVersion && cursor.portableBytes <= portable.length) {
+      const portableBytes = hasOneVersion ? cursor.portableBytes : Number.POSITIVE_INFINITY
+      if (portableBytes <= portable.length) {
         cursor.storePortable(portable, portableWords, 0)
-        writeEntry(entries, u8, keyStart, keyBytes, portable, cursor.portableBytes)
+        writeEntry(entries, u8, keyStart, keyBytes, portable, portableBytes)
       } else {
         const set = decodeRecord(u8, i32, at, withValues ? 'views' : 'none')
         writeEntry(entries, u8, keyStart, keyBytes, encodeSet(set, actors))

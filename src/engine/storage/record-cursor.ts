@@ -369,13 +369,14 @@ export class RecordCursor implements ActorTable {
     keyStart: number,
     keyBytes: number,
   ): void {
-    this.#encode(u8, i32, at, slot, bucketId, key, keyStart, keyBytes, this.actors)
+    this.#encode(u8, i32, at, this.bytes(keyBytes), slot, bucketId, key, keyStart, keyBytes, this.actors)
   }
 
   /** Writes the portable record at `at`. */
   storePortable(u8: Uint8Array, i32: Int32Array, at: number): void {
     const indices = this.#indices
-    const ids = (at + this.bytes(0)) >>> 2
+    const bytes = this.bytes(0)
+    const ids = (at + bytes) >>> 2
     for (let entry = 0; entry < this.count; entry++) {
       let position = 0
       for (let other = 0; other < this.count; other++) if (this.#isBefore(other, entry)) position++
@@ -383,7 +384,7 @@ export class RecordCursor implements ActorTable {
       i32[ids + 2 * position] = this.lows[entry]!
       i32[ids + 2 * position + 1] = this.highs[entry]!
     }
-    this.#encode(u8, i32, at, portableRecordVersion, portableBucketId, noBytes, 0, noBytes.length, indices)
+    this.#encode(u8, i32, at, bytes, portableRecordVersion, portableBucketId, noBytes, 0, noBytes.length, indices)
   }
 
   /** Whether one entry of the vector has a lower actor id than another. */
@@ -396,6 +397,7 @@ export class RecordCursor implements ActorTable {
     u8: Uint8Array,
     i32: Int32Array,
     at: number,
+    bytes: number,
     slot: number,
     bucketId: number,
     key: Uint8Array,
@@ -406,7 +408,7 @@ export class RecordCursor implements ActorTable {
     const { type, value, metadata, count, counter, expiresAtMs, stamp, typeCode } = this
     const flags = this.#flags()
     const actor = indices[this.writer]!
-    encodeHead(u8, i32, at, this.bytes(keyBytes), slot, bucketId, key, keyStart, keyBytes)
+    encodeHead(u8, i32, at, bytes, slot, bucketId, key, keyStart, keyBytes)
     let word = (at + recordHeaderBytes + pad4(keyBytes)) >>> 2
     if (this.#isSimple()) {
       word = encodeSimpleFields(
