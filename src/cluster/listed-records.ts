@@ -5,15 +5,13 @@
  */
 import { copyBytes } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
-import { BytePool, PoolBlock, pooledBytesMax } from '../base/memory/byte-pool.ts'
 import { decodedSet, KeyRecord } from '../engine/frames/key-record.ts'
 import { ResponseFrame } from '../engine/frames/response-frame.ts'
-import { type AlignedBytes, ByteRange } from '../engine/storage/byte-range.ts'
 import { encodeSet } from '../engine/storage/portable-record.ts'
 import { ActorRegistry } from '../model/versions/actor-registry.ts'
 import { DigestSum, isSameDigest } from '../model/versions/digest.ts'
 import { emptyVersionSet, join, type VersionSet } from '../model/versions/version-set.ts'
-import type { ListedSet, MergedKey } from './replica/replica-pages.ts'
+import { type ListedSet, listedSetOf, type MergedKey } from './replica/replica-pages.ts'
 
 const [firstDigest, digest] = [new DigestSum(), new DigestSum()]
 /** A larger buffer is not kept for the next record. */
@@ -27,33 +25,23 @@ export class ListedRecords {
   readonly record = new KeyRecord(this.#actors)
   /** A copy of that record, because `KeyRecord` reads 32-bit words, and the records in a page are not aligned. */
   readonly #aligned = new ResponseFrame()
-  readonly #range = new ByteRange()
-  readonly #pool = new BytePool()
 
   /** Loads a portable record. Returns INTERNAL if it is malformed. */
   load({ u8, start, end }: ListedSet): SunwiseError | undefined {
     if (this.#aligned.capacity > keptBytesMax) this.#aligned.release()
     const frame = this.#aligned.create(0, end - start)
     copyBytes(u8, start, frame.u8, frame.bodyStart, end - start)
-    return this.record.loadPortable(frame.bodyIn(this.#range))
-  }
-
-  /** Returns a copy of the loaded record's bytes. */
-  copy(): AlignedBytes {
-    const { length } = this.#range
-    const isPooled = length <= pooledBytesMax
-    const start = isPooled ? this.#pool.reserve(length) : 0
-    const { u8, i32 } = isPooled ? this.#pool.block : new PoolBlock(8 * Math.ceil(length / 8))
-    this.#range.copyTo(i32, start >>> 2)
-    return { u8, i32, start, length }
+    return this.record.loadBody(frame)
   }
 
   /**
-   * Loads the join of a key's records. Returns `lacksValue` if only replicas that sent no values have
-   * one of its versions. The list must then request the values from all replicas.
+   * Loads the join of a key's records, and returns it as a portable record. Returns `lacksValue` if
+   * only replicas that sent no values have one of its versions. The list must then request the
+   * values from all replicas.
    */
-  loadJoin({ sets, valueless }: MergedKey): 'lacksValue' | SunwiseError | undefined {
-    if (sets.length > 0 && this.#areSame(sets, valueless)) return undefined
+  loadJoin({ sets, valueless }: MergedKey): ListedSet | 'lacksValue' | SunwiseError {
+    const first = sets[0]
+    if (first !== undefined && this.#areSame(sets, valueless)) return first
     const withValues = this.#join(emptyVersionSet, sets)
     if (withValues instanceof SunwiseError) return withValues
     // Of two versions with the same dot, a join keeps that of its first set. So `withValues` must
@@ -62,8 +50,8 @@ export class ListedRecords {
     if (set instanceof SunwiseError) return set
     if (set.versions.some((version) => !version.tombstone && !withValues.versions.includes(version)))
       return 'lacksValue'
-    const joined = encodeSet(set, this.#actors)
-    return this.load({ u8: joined, start: 0, end: joined.length })
+    const joined = listedSetOf(encodeSet(set, this.#actors))
+    return this.load(joined) ?? joined
   }
 
   /** Whether all records are well formed and have one digest. The first of `sets` is then loaded. */

@@ -3,6 +3,7 @@
  * borrows them. Its page then holds only the records, and no objects for values and contexts, which
  * would survive garbage collections while the page is sent.
  */
+import { copyOf } from '../../base/bytes.ts'
 import { pooledBytesMax } from '../../base/memory/byte-pool.ts'
 import type { Found, FoundPage } from '../../cluster/found.ts'
 import type { ListResponseKey, ReadOptions, ReadResponse } from '../../model/requests.ts'
@@ -34,21 +35,17 @@ class BorrowedKey implements ListResponseKey {
 
 /** A large value is copied at once, into memory that a server can free when the value is sent. */
 function mayKeep({ record, valueBytes }: Found): boolean {
-  return record.length <= Math.min(pooledBytesMax, valueBytes + surplusBytesMax)
+  return record.end - record.start <= Math.min(pooledBytesMax, valueBytes + surplusBytesMax)
 }
 
 export function listedKeys({ keys, found, borrows }: FoundPage, read: ReadFound): ListResponseKey[] {
   if (found.length === 0) return keys.map((key) => ({ key, response: undefined }))
+  if (borrows && found.every(mayKeep)) return keys.map((key, index) => new BorrowedKey(key, found[index]!, read))
   const listed: ListResponseKey[] = []
-  for (let index = 0; index < keys.length; index++) {
-    const key = keys[index]!
-    const own = found[index]!
-    if (borrows && mayKeep(own)) listed.push(new BorrowedKey(key, own, read))
-    else {
-      const response = read(key, own, owned)
-      // A value may have expired while the page was collected.
-      if (response.values.length > 0) listed.push({ key, response })
-    }
+  for (const [index, key] of keys.entries()) {
+    const response = read(key, found[index]!, owned)
+    // A value may have expired while the page was collected. A key must not keep its record in memory.
+    if (response.values.length > 0) listed.push({ key: copyOf(key), response })
   }
   return listed
 }

@@ -6,11 +6,12 @@ import { SipHash } from '../../base/hashing/siphash.ts'
 import { BytePool, pooledBytesMax } from '../../base/memory/byte-pool.ts'
 import { ScratchBytes, scratchBytesMax } from '../../base/memory/scratch-bytes.ts'
 import type { FoundPage } from '../../cluster/found.ts'
+import { ListedRecords } from '../../cluster/listed-records.ts'
 import { Confirmation, ReceiptCache, ReceiptUse } from '../../cluster/receipts.ts'
 import { epochInWord, replicasInWord, type SharedReplicaMap } from '../../cluster/replica/shared-replica-map.ts'
 import { noMemoryForValue } from '../../cluster/request-errors.ts'
 import { wallMsOf } from '../../cluster/time/store-clock.ts'
-import { KeyRecord } from '../../engine/frames/key-record.ts'
+import type { KeyRecord } from '../../engine/frames/key-record.ts'
 import { ResponseFlag, type ResponseFrame } from '../../engine/frames/response-frame.ts'
 import { ByteRange } from '../../engine/storage/byte-range.ts'
 import type { Allocate } from '../../engine/storage/record.ts'
@@ -80,7 +81,7 @@ export class ResponseBuilder {
   #knownMac: SipHash | undefined
   readonly #receipts = new ReceiptCache()
   readonly #range = new ByteRange()
-  readonly #listed = new KeyRecord()
+  readonly #listed = new ListedRecords()
   /** The confirmations of this node's own replica in one epoch. */
   #own: Confirmation[] = []
   #ownEpoch = 0
@@ -247,24 +248,16 @@ export class ResponseBuilder {
     // A list repairs nothing, so its receipts have no number of repaired replicas.
     const format = ofReads.use === ReceiptUse.read ? { ...ofReads, use: ReceiptUse.write } : ofReads
     let latest: { readonly own: Receipt; readonly confirmation: Confirmation } | undefined
-    const read: ReadFound = (key, { record, partition, receipt: own }, form) => {
+    const readFound: ReadFound = (key, { record, partition, receipt: own }, form) => {
       if (latest?.own !== own)
         latest = { own, confirmation: new Confirmation(isMember ? own : { ...own, nodes: undefined }) }
       // The list has read the same record already, so it is not malformed.
-      this.#listed.loadPortable(record)
-      return this.ofRecord(
-        bucket,
-        key,
-        0,
-        key.length,
-        partition,
-        this.#listed,
-        latest.confirmation,
-        format,
-        form,
-      ) as ReadResponse
+      this.#listed.load(record)
+      const { confirmation } = latest
+      const read = this.ofRecord(bucket, key, 0, key.length, partition, this.#listed.record, confirmation, format, form)
+      return read as ReadResponse
     }
-    const listed = listedKeys(page, read)
+    const listed = listedKeys(page, readFound)
     // Outside a cluster there are no nodes to name, so a page has no receipt.
     return isMember ? { keys: listed, cursor, skippedKeys, receipt } : { keys: listed, cursor, skippedKeys }
   }

@@ -14,6 +14,8 @@
  * - A sends values, and B only its versions, one of which A lacks. So from then on all replicas
  *   send values.
  */
+import { SunwiseError } from '../../base/errors.ts'
+import { pooledCopyOf } from '../../base/memory/byte-pool.ts'
 import { Limits } from '../../config.ts'
 import type { KeyRecord } from '../../engine/frames/key-record.ts'
 import { positionBefore } from '../../engine/shard/key-range.ts'
@@ -23,7 +25,7 @@ import { isLive, type Version } from '../../model/versions/version-set.ts'
 import type { CursorScope } from '../cursor.ts'
 import type { Found } from '../found.ts'
 import { ListedRecords } from '../listed-records.ts'
-import { type MergedKey, mergePages } from '../replica/replica-pages.ts'
+import { listedSetOf, type MergedKey, mergePages } from '../replica/replica-pages.ts'
 import { addsNothing, leastReceipt, pageOf, type ReplicaSetRead, receiptOf } from './list-replicas.ts'
 
 /** Returns the live values of a record, or undefined if it is malformed. */
@@ -43,6 +45,8 @@ export type OpenPage = {
   after: Uint8Array | undefined
   /** Whether all replicas must send their values, because they have differed. */
   wantsAllValues: boolean
+  /** Whether all partitions of the round have the same replicas. */
+  hasOneReplicaSet: boolean
   readonly keys: Uint8Array[]
   readonly found: Found[]
   bytes: number
@@ -87,12 +91,12 @@ export class PageFiller {
     const pages = read.responses.map((response) => pageOf(response, partition))
     const receipt = receiptOf(read, pages)
     page.receipt = page.receipt === undefined ? receipt : leastReceipt(page.receipt, receipt)
-    const { keys, reach } = mergePages(pages, page.scope.bounds?.isReverse)
+    const isSole = read.nodes.length === 1 && read.nodes[0] === this.#self
+    const { keys, reach } = mergePages(pages, page.scope.bounds?.isReverse, keepsResponse(page, isSole))
     const nowMs = this.#clock.epochMs()
-    const mayLackSets = read.nodes.length === 1 && read.nodes[0] === this.#self && !needsValues(page)
     for (let index = 0; index < keys.length; index++) {
       const merged = keys[index]!
-      const taken = this.#takeKey(page, merged, receipt, nowMs, mayLackSets)
+      const taken = this.#takeKey(page, merged, receipt, nowMs, isSole)
       if (taken === 'undecided' || taken === 'unreadable') return taken
       page.after = merged.key
       // After the last key of a partition, fall through, so that the cursor moves to the next one.
@@ -107,7 +111,7 @@ export class PageFiller {
     merged: MergedKey,
     receipt: Receipt,
     nowMs: number,
-    mayLackSets: boolean,
+    isSole: boolean,
   ): 'shown' | 'dead' | Obstacle {
     const { key } = merged
     if (merged.mayBeDeleted) {
@@ -117,9 +121,10 @@ export class PageFiller {
       return readAgainFrom(page, key)
     }
     // If this node is the only replica, it leaves out the set of a key that it knows to be live.
-    if (mayLackSets && merged.sets[0]!.start === merged.sets[0]!.end) return show(page, key)
-    const problem = this.#records.loadJoin(merged)
-    if (problem !== undefined) return problem === 'lacksValue' ? readAgainFrom(page, key) : 'unreadable'
+    if (isSole && !needsValues(page) && merged.sets[0]!.start === merged.sets[0]!.end) return show(page, key)
+    const set = this.#records.loadJoin(merged)
+    if (set === 'lacksValue') return readAgainFrom(page, key)
+    if (set instanceof SunwiseError) return 'unreadable'
     const bytes = liveBytesOf(this.#records.record, nowMs, page.valuesOf)
     if (bytes === 'unreadable') return bytes
     if (bytes === 'dead' && !page.withDeleted) {
@@ -127,12 +132,23 @@ export class PageFiller {
       return 'dead'
     }
     const valueBytes = bytes === 'dead' ? 0 : bytes
-    // A view would keep the replica's whole response in memory, with the values of expired keys.
-    if (page.scope.values)
-      page.found.push({ record: this.#records.copy(), partition: page.partition, valueBytes, receipt })
+    if (page.scope.values) {
+      const record = keepsResponse(page, isSole) ? set : listedSetOf(pooledCopyOf(set.u8, set.start, set.end))
+      page.found.push({ record, partition: page.partition, valueBytes, receipt })
+    }
     page.bytes += valueBytes
     return show(page, key)
   }
+}
+
+/**
+ * Whether the page refers to a replica's response instead of copying from it. That keeps the whole
+ * response in memory. So it is done only if the page shows all of it: no other node's response may
+ * end the round earlier, and the replica must have skipped the dead keys, which it cannot if only
+ * their values tell.
+ */
+function keepsResponse({ scope, valuesOf, hasOneReplicaSet }: OpenPage, isSole: boolean): boolean {
+  return isSole && hasOneReplicaSet && scope.values && valuesOf === undefined
 }
 
 /** Returns the total size of a record's live values. */

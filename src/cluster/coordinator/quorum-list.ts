@@ -229,6 +229,7 @@ export class QuorumList {
       limit,
       valuesOf: rules.valuesOf,
       wantsAllValues: false,
+      hasOneReplicaSet: false,
       wholePartitions: options.wholePartitions === true,
       withDeleted: options.withDeleted === true,
       level,
@@ -313,7 +314,9 @@ export class QuorumList {
       }
       list.round.push(read)
     }
-    this.#query(list, readsOf(list))
+    const reads = readsOf(list)
+    list.hasOneReplicaSet = reads.length === 1
+    this.#query(list, reads)
   }
 
   #decide({ beganMs, deadlineMs }: List, { wanted, level, health }: ReplicaSetRead): QuorumDecision {

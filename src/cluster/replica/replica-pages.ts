@@ -22,6 +22,8 @@ export type ReplicaPage = Pick<StoredPage, 'entries' | 'end' | 'isDurable'> & {
 /** A portable record within a page. It is empty if a sole replica has left it out. */
 export type ListedSet = { readonly u8: Uint8Array; readonly start: number; readonly end: number }
 
+export const listedSetOf = (u8: Uint8Array): ListedSet => ({ u8, start: 0, end: u8.length })
+
 /** A key and its version sets on all replicas that have it. `valueless` has the sets that were sent without values. */
 export type MergedKey = {
   readonly key: Uint8Array
@@ -46,17 +48,18 @@ export function reachOf(pages: readonly Pick<ReplicaPage, 'end'>[], compare: Key
   return reach
 }
 
-/** Merges pages by key, in order, up to their `reach`. */
+/** Merges pages by key, in order, up to their `reach`. A caller that `keepsPages` gets the keys as views of them. */
 export function mergePages(
   pages: readonly ReplicaPage[],
   isReverse = false,
+  keepsPages = false,
 ): {
   readonly keys: readonly MergedKey[]
   readonly reach: Uint8Array | undefined
 } {
   const reach = reachOf(pages, isReverse ? descending : compareKeys)
   const sign = isReverse ? -1 : 1
-  const inputs = pages.map((page) => new MergeInput(page))
+  const inputs = pages.map((page) => new MergeInput(page, keepsPages))
   const keys: MergedKey[] = []
   for (;;) {
     let least: MergeInput | undefined
@@ -77,16 +80,18 @@ class MergeInput {
   readonly page: ReplicaPage
   hasEntry: boolean
   readonly #reader: EntryReader
+  readonly #isKept: boolean
   #key: Uint8Array | undefined = undefined
 
-  constructor(page: ReplicaPage) {
+  constructor(page: ReplicaPage, isKept: boolean) {
+    this.#isKept = isKept
     this.page = page
     this.#reader = new EntryReader(page.entries)
     this.hasEntry = this.#reader.next()
   }
 
   get key(): Uint8Array {
-    this.#key ??= keyOf(this.page, this.#reader)
+    this.#key ??= this.#isKept ? this.#reader.key : keyOf(this.page, this.#reader)
     return this.#key
   }
 

@@ -16,7 +16,7 @@ import {
   type Version,
   type VersionSet,
 } from '../../model/versions/version-set.ts'
-import { type AlignedBytes, ByteRange } from '../storage/byte-range.ts'
+import { ByteRange } from '../storage/byte-range.ts'
 import { decodeSet, emptyRecord, encodeSet } from '../storage/portable-record.ts'
 import { type DecodedValues, decodeRecord } from '../storage/record.ts'
 import { RecordCursor } from '../storage/record-cursor.ts'
@@ -87,16 +87,11 @@ export class KeyRecord {
 
   /** Loads the portable record in the body of a response. Returns INTERNAL if it is malformed. */
   loadBody(result: ResponseFrame): SunwiseError | undefined {
-    return this.loadPortable(result.bodyIn(this.#range))
-  }
-
-  /** Like `loadBody`, for a record in any aligned memory. */
-  loadPortable({ u8, i32, start, length }: AlignedBytes): SunwiseError | undefined {
+    const { u8, i32, start, length } = result.bodyIn(this.#range)
     this.actors = this.#registry
     this.set = undefined
     if (this.cursor.loadPortable(u8, i32, start, length)) return undefined
-    const set =
-      length === emptyRecord.length ? emptyVersionSet : decodedSet(u8.subarray(start, start + length), this.#registry)
+    const set = length === emptyRecord.length ? emptyVersionSet : decodedSet(result.body, this.#registry)
     if (set instanceof SunwiseError) return set
     this.set = set
     return undefined

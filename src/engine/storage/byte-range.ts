@@ -1,9 +1,6 @@
 /** Refers to the bytes of a key, a value or a record where they are, without creating a view. */
 import { copyWords, noBytes, noWords } from '../../base/bytes.ts'
 
-/** The fields of a `ByteRange` that does not change. */
-export type AlignedBytes = Readonly<Pick<ByteRange, 'u8' | 'i32' | 'start' | 'length'>>
-
 /** A range of memory that starts at a multiple of 4, and is padded with zeros to one. */
 export class ByteRange {
   u8: Uint8Array = noBytes

@@ -4,7 +4,7 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { availableFormat } from '../../../src/buckets/available/request.ts'
 import { ResponseBuilder } from '../../../src/buckets/router/response-builder.ts'
 import type { Found } from '../../../src/cluster/found.ts'
-import { ListedRecords } from '../../../src/cluster/listed-records.ts'
+import { listedSetOf } from '../../../src/cluster/replica/replica-pages.ts'
 import { SharedReplicaMap } from '../../../src/cluster/replica/shared-replica-map.ts'
 import { KeyRecord } from '../../../src/engine/frames/key-record.ts'
 import { encodeSet } from '../../../src/engine/storage/portable-record.ts'
@@ -34,13 +34,11 @@ function setOf(versions: readonly Version[]): VersionSet {
 function setUp() {
   const clock = new SimClock()
   const responses = new ResponseBuilder({ member: undefined, clock, sharedReplicaMap: new SharedReplicaMap() })
-  const records = new ListedRecords()
   const foundOf = (set: VersionSet, index: number): Found => {
-    const u8 = encodeSet(set, actors)
-    assert.equal(records.load({ u8, start: 0, end: u8.length }), undefined)
+    const record = listedSetOf(encodeSet(set, actors))
     const live = set.versions.filter(({ expiresAtMs }) => expiresAtMs !== 1)
     const valueBytes = live.reduce((bytes, { value }) => bytes + value.length, 0)
-    return { record: records.copy(), partition: partitionOfKey(keyOf(index)), valueBytes, receipt }
+    return { record, partition: partitionOfKey(keyOf(index)), valueBytes, receipt }
   }
   const listed = (sets: readonly VersionSet[], borrows: boolean): readonly ListResponseKey[] => {
     const page = { keys: sets.map((_, index) => keyOf(index)), found: sets.map(foundOf), cursor: undefined, borrows }
@@ -60,7 +58,7 @@ test('A page has the JSON of single reads, whether or not it borrows its respons
   const { clock, responses, listed } = setUp()
   const sets = Array.from({ length: 80 }, () => {
     const versions = Array.from({ length: random.pick([1, 1, 3]) }, (_, actor) => {
-      const value = new Uint8Array(random.pick([0, 3, 100, 4000, 4100])).fill(random.pick([0, 0x22, 0x61]))
+      const value = new Uint8Array(random.pick([0, 3, 100])).fill(random.pick([0, 0x22, 0x61]))
       return versionOf(actor, value, random.pick([0, Math.floor(clock.epochMs()) + 1000, actor > 0 ? 1 : 0]))
     })
     return setOf(versions)
@@ -72,7 +70,7 @@ test('A page has the JSON of single reads, whether or not it borrows its respons
     return { key, response: response as ReadResponse }
   })
   const pages = [listed(sets, true), listed(sets, false)]
-  assert.ok(pages[0]!.some(({ valueBytes }) => valueBytes !== undefined))
+  assert.ok(pages[0]!.every(({ valueBytes }) => valueBytes !== undefined))
   for (const page of pages) assert.equal(jsonOf(page), jsonOf(reads))
 })
 
@@ -87,9 +85,19 @@ test('A borrowed key that expires before it is written is left out', () => {
 test('A page keeps no record with a large value, or with much besides its live values', () => {
   const small = versionOf(0, Uint8Array.of(0x61), 0)
   const sets = [[small], [versionOf(0, new Uint8Array(5000), 0)], [small, versionOf(1, new Uint8Array(1000), 1)]]
-  const page = setUp().listed(sets.map(setOf), true)
-  assert.deepEqual(
-    page.map(({ valueBytes }) => valueBytes),
-    [1, undefined, undefined],
+  const { listed } = setUp()
+  const isBorrowed = sets.map((versions) => listed([setOf([small]), setOf(versions)], true)[0]!.valueBytes === 1)
+  assert.deepEqual(isBorrowed, [true, false, false])
+})
+
+test("A key that is not borrowed does not keep its replica's response in memory", () => {
+  const key = new Uint8Array(1000).subarray(0, 3)
+  const record = listedSetOf(encodeSet(setOf([versionOf(0, key, 0)]), actors))
+  const found = [{ record, partition: partitionOfKey(key), valueBytes: key.length, receipt }]
+  const page = setUp().responses.ofPage(
+    bucket,
+    { keys: [key], found, cursor: undefined, borrows: false },
+    availableFormat,
   )
+  assert.equal(page.keys[0]!.key.buffer.byteLength, key.length)
 })

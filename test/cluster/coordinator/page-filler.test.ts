@@ -39,6 +39,7 @@ function take(responses: ReplicaPage[], options: Partial<OpenPage> = {}) {
     scope: { bucketId: 1, prefix: noBytes, values: false },
     ...{ limit: 10, valuesOf: undefined, wholePartitions: false, withDeleted: false, wantsAllValues: false },
     ...{ partition: 0, after: undefined, keys: [], found: [], bytes: 0, dead: 0, deadWanted: 0, receipt: undefined },
+    hasOneReplicaSet: true,
     ...options,
   }
   const taken = new PageFiller('n0', { epochMs: () => nowMs }).takePartition(page, read)
@@ -92,5 +93,21 @@ test('PageFiller: continues where the page is full or a response ends, and else 
     const { taken, page, keys } = take(responses, options)
     const position = after === undefined ? ['all', 1, undefined] : ['part', 0, after]
     assert.deepEqual([keys, taken, page.partition, page.after && keyText(page.after)], [shown, ...position], what)
+  }
+})
+
+test("PageFiller: refers to a replica's response only if the page shows all of it", () => {
+  const response = pageOf({ k: first })
+  const scope = { bucketId: 1, prefix: noBytes, values: true }
+  const cases: [what: string, ReplicaPage[], Partial<OpenPage>, isView: boolean][] = [
+    ['the only replica', [response], {}, true],
+    ['one of two', [response, response], {}, false],
+    ['another node has other partitions of the round', [response], { hasOneReplicaSet: false }, false],
+    ['only values tell which keys are dead', [response], { valuesOf: (record) => record.versions }, false],
+  ]
+  for (const [what, responses, options, isView] of cases) {
+    const { keys, found } = take(responses, { scope, ...options }).page
+    const views = [keys[0]!, found[0]!.record.u8].map(({ buffer }) => buffer === response.entries.buffer)
+    assert.deepEqual(views, [isView, isView], what)
   }
 })

@@ -206,8 +206,7 @@ function listDiffering(later: number, timeoutMs: number) {
     responses[index]!()
   }
   const values = page!.found.map(
-    ({ record }) =>
-      /value \d/.exec(Buffer.from(record.u8).toString('latin1', record.start, record.start + record.length))?.[0],
+    ({ record }) => /value \d/.exec(Buffer.from(record.u8).toString('latin1', record.start, record.end))?.[0],
   )
   const isView = page!.found.some(({ record }) => sent.some(({ buffer }) => buffer === record.u8.buffer))
   return { values, isComplete: page!.cursor === undefined, requests: sent.length, isView }
