@@ -72,7 +72,6 @@ export class TransactionAttempt {
   readonly #context: AttemptContext
   /** In the order of their first use. */
   readonly #keys: TransactionKey[] = []
-  readonly #keysById = new Map<string, TransactionKey>()
   /** The tag that all keys must have. */
   #tag: Uint8Array | undefined
   /** The keys for the next read, which share one request. */
@@ -176,10 +175,12 @@ export class TransactionAttempt {
       this.blindlyWritten.filter((used) => !separatelyRead.includes(used)),
     )
     const writes = written.map((used) => used.write(versionOf(used)))
+    // The conditions come first. An increment must not fail for an amount that follows from an outdated read.
+    const operations = checked.map(({ check }) => check).concat(writes)
     try {
-      // The conditions come first. An increment must not fail for an amount that follows from an outdated read.
-      await this.#send(checked.map(({ check }) => check).concat(writes))
-    } catch (error) {
+      await this.#context.send(operations)
+    } catch (thrown) {
+      const error = this.#recordError(thrown, operations)
       if (separatelyRead.some(({ key, isRead }) => key === this.conflict && !isRead)) {
         this.conflict = undefined
         return false
@@ -287,9 +288,10 @@ export class TransactionAttempt {
   /** @throws BAD_KEY, CROSS_SLOT, REQUEST_TOO_LARGE */
   #use(key: Key): TransactionKey {
     const own = ownKeyOf(key)
-    const bytes = keyToBytes(own)
     const id = idOfKey('', own)
-    const known = this.#keysById.get(id)
+    const known = this.#find(id)
+    if (known?.key === own) return known
+    const bytes = keyToBytes(own)
     if (known !== undefined) return known
     // A view of a short array would move it off V8's heap, which costs more than the copy.
     const tag = tagOrKeyOf(pooledCopyOf(bytes))
@@ -306,8 +308,12 @@ export class TransactionAttempt {
     }
     const used = new TransactionKey(id, own, this.#context.integers)
     this.#keys.push(used)
-    this.#keysById.set(id, used)
     return used
+  }
+
+  /** There are few keys, and a Map would be slower, because V8 internalizes each new string that it looks up. */
+  #find(id: string): TransactionKey | undefined {
+    return this.#keys.find((used) => used.id === id)
   }
 
   /** Runs `step` after the earlier steps of its key, which is at once unless one of them is asynchronous. */
@@ -347,16 +353,18 @@ export class TransactionAttempt {
     // Nothing would handle the conflict of a late read, and nothing that follows from it is committed.
     const checked = this.#hasLateRead ? [] : this.#keys.filter(({ isRead }) => isRead)
     const checks = checked.map(({ check }) => check)
-    const isUsed = (id: string): boolean => this.#keysById.get(id)?.isRequested === true
+    const isUsed = (id: string): boolean => this.#find(id)?.isRequested === true
     const countMax = Limits.transactionOperationsMax - keys.length - checks.length
     const added = prefetcher?.beginRequest(keys, isUsed, countMax) ?? []
     const gets = keys.concat(added).map(({ key }) => new StoreOperation('get', key, undefined, noOptions))
+    const operations = [...gets, ...checks]
     try {
-      const results = await this.#send([...gets, ...checks])
+      const results = await this.#context.send(operations)
       const found = gets.map((_, index) => (results[index] as { response: FoundValues }).response)
       prefetcher?.record(added, found.slice(keys.length))
       return found
-    } catch (error) {
+    } catch (thrown) {
+      const error = this.#recordError(thrown, operations)
       if (this.#hasLateRead && checks.length > 0 && isConflict(error)) return await this.#fetch(keys)
       if (added.length === 0 || (error as SunwiseError).code !== 'RESPONSE_LIMIT') throw error
       for (const { id } of added) prefetcher!.forget(id)
@@ -364,19 +372,16 @@ export class TransactionAttempt {
     }
   }
 
-  async #send(operations: readonly OperationOrCheck[]): Promise<Committed> {
-    try {
-      return await this.#context.send(operations)
-    } catch (error) {
-      if (!(error instanceof SunwiseError)) throw error
-      const { operation: index, ...extra } = error.extra ?? {}
-      const key = operations[Number(index)]?.key
-      if (isConflict(error)) this.conflict = key ?? operations[0]!.key
-      if (key === undefined) throw error
-      const advice = isConflict(error) ? 'It has changed, so the function will run again' : error.message
-      const message = `The transaction failed on the key ${quotedKey(key)}. ${advice}`
-      throw new SunwiseError(error.code, message, { outcome: error.outcome, extra: { ...extra, key } })
-    }
+  /** Takes note of a conflict. Returns the error of a request, with the key of the failed operation. */
+  #recordError(error: unknown, operations: readonly OperationOrCheck[]): unknown {
+    if (!(error instanceof SunwiseError)) return error
+    const { operation: index, ...extra } = error.extra ?? {}
+    const key = operations[Number(index)]?.key
+    if (isConflict(error)) this.conflict = key ?? operations[0]!.key
+    if (key === undefined) return error
+    const advice = isConflict(error) ? 'It has changed, so the function will run again' : error.message
+    const message = `The transaction failed on the key ${quotedKey(key)}. ${advice}`
+    return new SunwiseError(error.code, message, { outcome: error.outcome, extra: { ...extra, key } })
   }
 }
 
