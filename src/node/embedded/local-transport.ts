@@ -5,7 +5,6 @@ import { addAbortListener, removeAbortListener } from '../../client/api/abort-li
 import type { RequestLimits } from '../../client/api/back-pressure/time-limit.ts'
 import type { MaybePromise } from '../../client/api/maybe-async.ts'
 import { isTimeout } from '../../client/api/option-checks.ts'
-import { nextIteration } from '../../client/api/read-modify-write/next-iteration.ts'
 import type { FoundValues, TransportWriteResponse } from '../../client/api/results.ts'
 import type { BatchOptions, GetOptions, Key } from '../../client/api/store.ts'
 import { keyToOwnBytes } from '../../client/api/to-bytes.ts'
@@ -48,6 +47,13 @@ import { GetCall } from './get-call.ts'
 import { libraryErrorOf } from './library-errors.ts'
 import { LocalWatch } from './local-watch.ts'
 import type { CallOperation } from './recorded-call.ts'
+
+/**
+ * The router often responds at once to a transaction that only reads. So one response in this many
+ * waits for the event loop, or an application that polls would never run its timers.
+ */
+const transactionsPerYield = 64
+let transactions = 0
 
 export class LocalTransport implements Transport {
   readonly embedded: EmbeddedStore
@@ -135,10 +141,8 @@ export class LocalTransport implements Transport {
       const timeoutSignal = timeoutSignalOf(request)
       const bucket = this.#beginRequest()
       const converted = operations.map((operation) => new RouterOperation(operation) as TransactOperation)
-      // The router may respond at once. An application that polls must still let its event loop run.
-      let isImmediate = true
-      const respond = (results: Committed): void =>
-        isImmediate ? void nextIteration().then(() => resolve(results)) : resolve(results)
+      const yields = isReadOnly(operations) && ++transactions % transactionsPerYield === 0
+      const respond = yields ? (results: Committed) => void setImmediate(() => resolve(results)) : resolve
       this.embedded.parts.router.transact(
         bucket,
         converted,
@@ -154,7 +158,6 @@ export class LocalTransport implements Transport {
           reject,
         ),
       )
-      isImmediate = false
     })
   }
 
