@@ -238,7 +238,7 @@ export class StrongApplier implements Applier {
     // leader must then read a majority first.
     const isStale = ({ set }: LoadedKey): boolean => termOfStamp(set.lastBlindStamp) < step.term
     const mayBeStale = step.term > 0 && !frame.has(RequestFlag.prepared)
-    if (mayBeStale && step.keys.values().some(isStale)) return this.#askToPrepare()
+    if (mayBeStale && step.keys.values.some(isStale)) return this.#askToPrepare()
     const intent = step.kind === StepKind.installIntent ? contentOf(intentSetOf(step)) : undefined
     const installed = intent === undefined ? [] : decodeIntent(intent.value)
     if (installed === undefined) return malformed('intent')
@@ -249,7 +249,7 @@ export class StrongApplier implements Applier {
     blockReason = this.#load(step, further) ?? this.#mergeKnown(step)
     if (blockReason !== undefined) return blockReason
     let latest: Stamp | undefined
-    for (const { set } of step.keys.values()) latest = laterStamp(latest, set.lastBlindStamp)
+    for (const { set } of step.keys.values) latest = laterStamp(latest, set.lastBlindStamp)
     // A single node keeps the term of the latest record, so that the ballots of its keys still
     // grow.
     const term = step.term > 0 ? step.term : termOfStamp(latest)
@@ -268,8 +268,7 @@ export class StrongApplier implements Applier {
     const store = this.#store
     const { partition, bucketId } = step
     for (const key of keys) {
-      const text = keyText(key)
-      if (step.keys.has(text)) continue
+      if (step.keys.get(key) !== undefined) continue
       this.#hash.update(bucketId, key, 0, key.length)
       const hash = this.#hash.low
       if (store.lookup(partition, hash, bucketId, key, 0, key.length, this.#writer.parts.blocks()) === Seek.waits)
@@ -280,7 +279,7 @@ export class StrongApplier implements Applier {
         return new SunwiseError('REQUEST_TOO_LARGE', 'The values of the keys do not fit into memory; name fewer keys')
       }
       const old = this.#kept.keep(store.found)
-      step.keys.set(text, { key, hash, old, set: store.setOf(old, 'views') })
+      step.keys.add(key, { key, hash, old, set: store.setOf(old, 'views') })
     }
     return undefined
   }
@@ -292,7 +291,7 @@ export class StrongApplier implements Applier {
     for (const { key, record } of step.known) {
       const known = decodeSet(record, 0, record.length, (low, high) => store.actors.indexOf(low, high))
       if (known === 'actor') return noActorIndex()
-      const loaded = step.keys.get(keyText(key))
+      const loaded = step.keys.get(key)
       if (typeof known === 'string' || loaded === undefined) return malformed('record')
       loaded.set = dotSet === undefined ? join(loaded.set, known) : joinWithDotSet(loaded.set, known, dotSet)
     }
@@ -312,11 +311,11 @@ export class StrongApplier implements Applier {
       // that time is refused. On a single node, no coordinator repeats requests.
       closedMs: step.term === 0 ? undefined : horizonMs,
       bytesMax,
-      setOf: (key: Uint8Array) => step.keys.get(keyText(key))!.set,
+      setOf: (key: Uint8Array) => step.keys.get(key)!.set,
       unconfirmed: step.unconfirmed,
-      isUnanimous: (text: string) => {
-        const agreed = step.unanimous.get(text)
-        return agreed !== undefined && isSameDigest(agreed, digest(step.keys.get(text)!.set, this.#store.actors))
+      isUnanimous: (key: Uint8Array) => {
+        const agreed = step.unanimous.size === 0 ? undefined : step.unanimous.get(keyText(key))
+        return agreed !== undefined && isSameDigest(agreed, digest(step.keys.get(key)!.set, this.#store.actors))
       },
       commandSequence: this.#tryCommandSequence,
       undo: (operand: Uint8Array) => this.#undoLogs.respond(step, operand, clock.monotonicMs()),
@@ -355,7 +354,7 @@ export class StrongApplier implements Applier {
     // the key, which is not visible now but appears after a restart.
     if (writes.length === 0) return store.failure ?? this.#respond(step, output, [])
     const counter = store.nextCounter(partition)
-    const loaded = writes.map(({ key }) => step.keys.get(keyText(key))!)
+    const loaded = writes.map(({ key }) => step.keys.get(key)!)
     // A version whose dot the key already covers would count as replaced, so take a new actor.
     if (loaded.some(({ set }) => covers(set.vector, store.actor, counter))) return 'needsActor'
     const sets = writes.map(({ content, metadata }, index): VersionSet => {
@@ -444,7 +443,7 @@ function ofIntent(step: DecodedStep, installed: readonly KeyState[]): StepOutput
 }
 
 function intentSetOf({ keys, partition }: DecodedStep): VersionSet {
-  return keys.get(keyText(intentKeyOf(partition)))!.set
+  return keys.get(intentKeyOf(partition))!.set
 }
 
 function intentState({ partition }: DecodedStep, content: Content | undefined): KeyState {

@@ -9,6 +9,7 @@
  *     prepare     the digest of a record that all replicas have, which need not be written again
  */
 import { keyText } from '../../base/bytes.ts'
+import { KeyMap } from '../../base/collections/key-map.ts'
 import { FrameKind } from '../../engine/frames/frame.ts'
 import { FrameReader } from '../../engine/frames/packet.ts'
 import { RequestFrame } from '../../engine/frames/request-frame.ts'
@@ -41,8 +42,8 @@ export type DecodedStep = {
   readonly unconfirmed: Set<string>
   /** The digests of the records that all replicas have, by key. */
   readonly unanimous: Map<string, Digest>
-  /** By the text of the key. Empty until the shard has loaded them. */
-  readonly keys: Map<string, LoadedKey>
+  /** Empty until the shard has loaded them. */
+  readonly keys: KeyMap<LoadedKey>
 }
 
 const reader = new FrameReader()
@@ -61,7 +62,7 @@ export function decodeStep(frame: RequestFrame): DecodedStep | undefined {
     known: [],
     unconfirmed: new Set(),
     unanimous: new Map(),
-    keys: new Map(),
+    keys: new KeyMap(),
   }
   const parts = isStep ? reader.open(frame, bodyStart, bodyEnd) : reader.open(frame, start, start + frame.bytes)
   for (let part = parts.next(); part instanceof RequestFrame; part = parts.next()) {

@@ -9,6 +9,7 @@
  * of the request's keys.
  */
 import { keyText } from '../../../base/bytes.ts'
+import { KeyMap } from '../../../base/collections/key-map.ts'
 import type { ErrorCode } from '../../../base/errors.ts'
 import { BucketLimits, RedisLimits } from '../../../config.ts'
 import { type Ballot, compareBallots, termOfStamp } from '../ballot.ts'
@@ -56,7 +57,7 @@ export type StepInput = {
   /** The keys whose records may lack a majority, although they are of this term. As `keyText`. */
   readonly unconfirmed?: ReadonlySet<string>
   /** Returns whether all replicas have a key's record. It is then confirmed, whatever its term. */
-  readonly isUnanimous?: (key: string) => boolean
+  readonly isUnanimous?: (key: Uint8Array) => boolean
   /**
    * Runs an encoded Redis command sequence. Keys are in the form of `keyText`. Returns undefined if
    * the operand is malformed.
@@ -149,7 +150,7 @@ class Step {
   /** Total work of the Redis command sequences in this step. */
   workUnits = 0
   readonly #input: StepInput
-  readonly #entries = new Map<string, Entry>()
+  readonly #entries = new KeyMap<Entry>()
   /** The entries to write, with the sizes of their records. */
   readonly #written = new Map<Entry, number>()
   /** The ids of the writers whose requests this step has run. */
@@ -220,17 +221,16 @@ class Step {
   }
 
   #entryOf(key: Uint8Array): Entry {
-    const text = keyText(key)
-    const known = this.#entries.get(text)
-    const { term, nowMs, setOf } = this.#input
+    const known = this.#entries.get(key)
+    const { term, nowMs, setOf, unconfirmed } = this.#input
     if (known !== undefined) return known
     const set = setOf(key)
     const current = contentOf(set)
     const isExpired = current !== undefined && hasExpired(current, nowMs)
     const metadata =
       set.metadata === undefined ? emptyKeyMetadata : withoutOldResponses(decodeKeyMetadata(set.metadata), nowMs)
-    const isConfirmed = termOfStamp(set.lastBlindStamp) === term && this.#input.unconfirmed?.has(text) !== true
-    const isUnanimous = this.#input.isUnanimous?.(text) === true
+    const isConfirmed = termOfStamp(set.lastBlindStamp) === term && unconfirmed?.has(keyText(key)) !== true
+    const isUnanimous = this.#input.isUnanimous?.(key) === true
     const isStale = term !== undefined && set.lastBlindStamp !== undefined && !isConfirmed && !isUnanimous
     const entry = {
       state: { key, content: isExpired ? undefined : current, metadata },
@@ -239,7 +239,7 @@ class Step {
       mustWrite: isStale || isExpired,
       overheadBytes: recordOverheadBytes + 8 * set.vector.length,
     }
-    this.#entries.set(text, entry)
+    this.#entries.add(key, entry)
     return entry
   }
 
@@ -331,9 +331,11 @@ class Step {
    */
   #runCommandSequence(operand: Uint8Array, entries: readonly Entry[], applied: Changes): Uint8Array | undefined {
     let hasOtherKeys = false
+    const byText = new Map<string, Entry>()
+    for (const entry of entries) byText.set(keyText(entry.state.key), entry)
     const entryOf = (key: string): Entry => {
-      const entry = this.#entries.get(key)
-      hasOtherKeys ||= entry === undefined || !entries.includes(entry)
+      const entry = byText.get(key)
+      hasOtherKeys ||= entry === undefined
       return entry ?? entries[0]!
     }
     const result = this.#input.commandSequence?.(operand, this.#input.nowMs, (key) => {
