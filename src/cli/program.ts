@@ -327,15 +327,27 @@ export function buildProgram(terminal: Terminal, machinery: Machinery, done: (co
     .option('--values', 'also print the values')
   addData(
     'import <source>',
-    'write records from a file, from standard input (-), or from redis://host:port/db. A file has NDJSON, a JSON array, or an export of DynamoDB, Consul or etcd, also in gzip',
+    'write records from a file, from standard input (-), or from redis://host:port/db. A file has CSV, TSV, JSON, or an export of DynamoDB, Consul or etcd, also in gzip',
     commandsOf(() => import('./data/import-command.ts'))('importCommand'),
   )
     .option(
-      '--key-field <names>',
-      'field that contains the key, such as id or user.id, or two with a comma. The whole record is the value',
+      '--key <template>',
+      "how to build each key, such as 'user:<id>' or '{<user>}:<atMs:iso>'. The whole record is the value",
     )
+    .option(
+      '--key-field <names>',
+      'field that contains the key, such as id or user.id, or two with a comma, instead of --key',
+    )
+    .option('--numbers <columns>', 'columns of a CSV file that are numbers, comma-separated. Other cells stay text')
+    .option('--decimal <mark>', 'decimal mark of those numbers: a comma or a point. The other one may group the digits')
+    .option('--trim', 'remove the white space around each cell of a CSV file')
+    .option('--encoding <label>', 'encoding of a file without a byte order mark, such as windows-1252 (default: UTF-8)')
+    .option('--ttl <duration>', 'time to live of the records that have no expiry of their own, or none')
+    .option('--ttl-field <name>', 'field with the expiry of each record, in seconds since 1970')
+    .option('--dry-run', 'check the whole input and show its first records, but write nothing')
+    .option('--overwrite', 'import into a bucket that has keys, and replace those that are in the input')
     .option('--allow-loss', 'exit with 0 although data was skipped, lost its expiry or flags, or had a repeated key')
-    .option('--skip <count>', 'records to skip at the beginning')
+    .option('--skip <count>', 'records to skip at the beginning, to resume an import')
     .option('--cluster-hosts <hosts>', 'other hosts of a Redis Cluster that may be read, comma-separated')
     .option('--concurrency <count>', 'batches in progress at a time (default: 8)')
   const oneSite = [

@@ -5,7 +5,8 @@
  */
 import type { Readable, Writable } from 'node:stream'
 import { styleText } from 'node:util'
-import { escapeLine } from '../base/control-characters.ts'
+import { commanding, escapeLine } from '../base/control-characters.ts'
+import { textOfBytes } from '../client/api/key-bytes.ts'
 
 /** An output stream that may be a terminal. */
 export type OutputStream = Writable & { readonly isTTY?: boolean; readonly columns?: number; readonly rows?: number }
@@ -101,4 +102,11 @@ export function styled(
   const forced = FORCE_COLOR !== undefined && FORCE_COLOR !== '' && FORCE_COLOR !== '0'
   const shown = NO_COLOR ? false : forced || stream.isTTY === true
   return shown ? styleText(style, text, { validateStream: false }) : text
+}
+
+/** Formats `bytes` for a line of a listing: as text, or quoted if a terminal would not show the text unchanged. */
+export function lineText(bytes: Uint8Array): string {
+  const text = textOfBytes(bytes)
+  if (text === undefined) return `base64url:${Buffer.from(bytes).toString('base64url')}`
+  return commanding.test(text) ? jsonText(text) : text
 }

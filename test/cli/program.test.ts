@@ -395,7 +395,7 @@ test('import stores valid records, reports invalid lines and exits with an error
   assert.equal(text.code, 1)
   assert.match(text.errors, /line 2: is not JSON[\s\S]*2 records stored, 1 failed, 1 expired and deleted/)
   assert.deepEqual([...server.values.keys()], ['a', 'c'])
-  const { code, output } = await run(server, ['import', file, '-o', 'json'])
+  const { code, output } = await run(server, ['import', file, '--overwrite', '-o', 'json'])
   const { read, stored, failed, expired, resumeAfter } = JSON.parse(output)
   assert.deepEqual([code, read, stored, failed, expired, resumeAfter], [1, 4, 2, 1, 1, 4])
   writeFileSync(file, 'x\n'.repeat(30))
@@ -412,7 +412,7 @@ test('import --key-field stores whole records of a JSON array', async () => {
   assert.equal(server.values.get('Vila')?.[0]?.value.toString(), '{"name":"Vila","lat":"42.50"}')
   assert.equal(server.values.get('Vila')?.[0]?.contentType, 'application/json')
   writeFileSync(file, '[{"name":"Vila"},')
-  const cut = await run(server, ['import', file, '--key-field', 'name'])
+  const cut = await run(server, ['import', file, '--key-field', 'name', '--overwrite'])
   assert.equal(cut.code, 1)
   assert.match(cut.errors, /cut short/)
 })
@@ -423,8 +423,8 @@ test('import --skip resumes where an earlier import stopped', async () => {
   const lines = Array.from({ length: 1_000 }, (_, index) => `{"key":"k${index}","value":"v"}`)
   writeFileSync(file, lines.join('\n'))
   let batches = 0
-  server.intercept = (_, response) => {
-    if (++batches !== 3) return false
+  server.intercept = ({ method }, response) => {
+    if (method !== 'POST' || ++batches !== 3) return false
     FakeServer.problem(response, 'STORE_FULL')
     return true
   }

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { isUtf8 } from 'node:buffer'
 import { SunwiseError } from '../../src/base/errors.ts'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
-import { ImportReader } from '../../src/cli/data/import-reader.ts'
+import { formOf, ImportReader } from '../../src/cli/data/import-reader.ts'
 import { parseImportRecord } from '../../src/cli/data/import-record.ts'
 import {
   entryIn,
@@ -180,7 +180,8 @@ fuzz('records of an import come whole from any pieces, and are read or named a p
     words,
     bytesMax: 500,
     check: (input, random) => {
-      const reader = new ImportReader(300)
+      const form = formOf(Buffer.from(input).toString())
+      const reader = new ImportReader(form, 300)
       let isAny = false
       let tooLong = 0
       let ordinal = 0
@@ -206,7 +207,7 @@ fuzz('records of an import come whole from any pieces, and are read or named a p
         at += bytes
       }
       take(reader.end())
-      const isOneLine = input.length > 300 && input[0] === 0x7b && !input.includes(0x0a)
+      const isOneLine = form === 'lines' && input.length > 300 && input[0] === 0x7b && !input.includes(0x0a)
       if (isOneLine) assert.deepEqual([ordinal, tooLong], [1, 1], 'A record that is too long is reported')
       return isAny
     },

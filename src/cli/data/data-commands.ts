@@ -6,7 +6,6 @@
 
 import { open } from 'node:fs/promises'
 import type { Readable } from 'node:stream'
-import { commanding } from '../../base/control-characters.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { keyMember, textOfBytes, valueMember } from '../../client/api/key-bytes.ts'
 import type { PlainValue, TransportWriteResponse } from '../../client/api/results.ts'
@@ -27,7 +26,7 @@ import {
 } from '../command-context.ts'
 import { LinePrinter } from '../line-printer.ts'
 import { integerFrom } from '../settings.ts'
-import { jsonText, note, print } from '../terminal.ts'
+import { jsonText, lineText, note, print } from '../terminal.ts'
 import { degradedWarner } from './degraded-warning.ts'
 import { decodeBase64 } from './import-record.ts'
 
@@ -282,13 +281,6 @@ export async function editCommand(context: CommandContext, argument: string): Pr
       await print(context.terminal.stdout, `${lineText(Buffer.from(field))}\t${total}\n`)
   }
   await printReceipt(context, key, written, { totals })
-}
-
-/** Formats `bytes` for a line of a listing: as text, or quoted if a terminal would not show the text unchanged. */
-function lineText(bytes: Uint8Array): string {
-  const text = textOfBytes(bytes)
-  if (text === undefined) return `base64url:${Buffer.from(bytes).toString('base64url')}`
-  return commanding.test(text) ? jsonText(text) : text
 }
 
 /** Prints one key per line. With `--values`, the winning value follows after a tab. */

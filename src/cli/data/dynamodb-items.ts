@@ -8,10 +8,12 @@
  */
 
 import { SunwiseError } from '../../base/errors.ts'
-import { quote } from '../../base/suggestion.ts'
+import { quote, shellWord } from '../../base/suggestion.ts'
 import { isObject } from '../../client/http-response.ts'
+import type { FileOptions } from './import-options.ts'
 import { isExpiryName, type Members, type ParsedRecord, problem } from './import-record.ts'
-import { keyedBy } from './key-fields.ts'
+import { KeyTemplate } from './key-template.ts'
+import { WholeRecords } from './whole-record.ts'
 
 const jsonNumber = /^-?(0|[1-9]\d*)(\.\d+)?([eE][+-]?\d+)?$/
 
@@ -61,21 +63,25 @@ export const isDynamoDbItem = (value: unknown): value is Members => ![undefined,
 
 /** Converts the items of one table, in their order. */
 export class DynamoDbItems {
-  #keyFields: readonly string[] | undefined
+  readonly #options: Pick<FileOptions, 'key' | 'ttlMs' | 'ttlField'>
+  #records: WholeRecords | undefined
   #lastKey: Uint8Array | undefined
 
-  constructor(keyFields: readonly string[] | undefined) {
-    this.#keyFields = keyFields
+  constructor(options: Pick<FileOptions, 'key' | 'ttlMs' | 'ttlField'>) {
+    this.#options = options
   }
 
-  /** @throws BAD_REQUEST if the key fields are not known, or are not the whole key of the table */
+  warnings(): readonly string[] {
+    return this.#records?.warnings() ?? []
+  }
+
+  /** @throws BAD_REQUEST if the key or the expiry is not known, or the key is not the whole key of the table */
   parseRecord(item: unknown): ParsedRecord {
     const json = map(item)
     if (json === undefined) return problem('is not an item of DynamoDB')
-    this.#keyFields ??= onlyKeyOf(item as Members)
-    const members: Members = JSON.parse(json)
-    const parsed = keyedBy(this.#keyFields, json, members)
-    if (parsed.kind !== 'record') return parsed
+    this.#records ??= this.#recordsFor(item as Members)
+    const parsed = this.#records.ofJson(json, JSON.parse(json))
+    if (parsed.kind === 'problem') return parsed
     // The items of one partition key follow each other, so this finds a forgotten sort key.
     const { key } = parsed.record
     if (this.#lastKey !== undefined && Buffer.compare(key, this.#lastKey) === 0) {
@@ -83,9 +89,15 @@ export class DynamoDbItems {
       throw new SunwiseError('BAD_REQUEST', `${failure}. Delete the imported keys, and ${keyAdvice}`)
     }
     this.#lastKey = key
-    // An export does not say which attribute expires the items of its table, but that is a number.
-    const expires = Object.keys(members).some((name) => typeof members[name] === 'number' && isExpiryName(name))
-    return expires ? { ...parsed, losses: ['expiry of DynamoDB'] } : parsed
+    return parsed
+  }
+
+  #recordsFor(first: Members): WholeRecords {
+    const { key = KeyTemplate.ofFields(onlyKeyOf(first)), ttlMs, ttlField } = this.#options
+    if (ttlMs !== undefined || ttlField !== undefined) return new WholeRecords(key, this.#options)
+    const likely = Object.keys(first).find((name) => 'N' in (first[name] as Members) && isExpiryName(name))
+    const advice = `Name its attribute with --ttl-field ${shellWord(likely?.slice(0, 64) ?? 'NAME')}, or add --ttl none if the table has none`
+    throw new SunwiseError('BAD_REQUEST', `Cannot import items of DynamoDB without their time to live. ${advice}`)
   }
 }
 

@@ -1,61 +1,74 @@
-/** Reads the records of a file as a stream, with bounded memory. import-formats.ts lists the formats. */
+/**
+ * Reads the records of a file as a stream, with bounded memory. The file has JSON (json-records.ts)
+ * or CSV (csv-records.ts). A directory is an export of DynamoDB (dynamodb-export.ts).
+ */
 
-import { type CommandContext, parsedOption } from '../command-context.ts'
+import { stat } from 'node:fs/promises'
+import type { CommandContext } from '../command-context.ts'
 import { formatCount } from '../quantity.ts'
-import { integerFrom } from '../settings.ts'
+import { openCsvRecords } from './csv-records.ts'
+import { openDynamoDbExport } from './dynamodb-export.ts'
 import { openFileInput } from './file-input.ts'
 import { ImportFormat } from './import-formats.ts'
-import { ImportReader, type Piece } from './import-reader.ts'
-import type { ImportSource, SourceItem } from './import-source.ts'
-import { unsupportedFileError } from './unsupported-files.ts'
+import { csvFlags, type FileOptions, fileOptionsOf, refuseFlags } from './import-options.ts'
+import type { ImportSource, OpenFile } from './import-source.ts'
+import { jsonRecordsOf } from './json-records.ts'
 
-function keyFieldsIn(text: string): string[] | undefined {
-  const names = text.split(',')
-  return names.length <= 2 ? names : undefined
+function isCsv(file: string, head: string): boolean {
+  const extension = /\.([ct]sv|jsonl?|ndjson)(\.gz)?$/i.exec(file)?.[1]
+  // A bad first line must not hide NDJSON, so any line that begins like a record counts.
+  return extension === undefined ? !/^\s*([{[]|$)|\n\{\s*"[^"]/.test(head) : /sv$/i.test(extension)
+}
+
+const notCsv = 'is for CSV, and the input is JSON: leave it out'
+
+async function openFile(context: CommandContext, file: string, options: FileOptions): Promise<OpenFile> {
+  if (file !== '-' && (await stat(file)).isDirectory()) {
+    refuseFlags(context, csvFlags, notCsv)
+    return openDynamoDbExport(file, options)
+  }
+  await using held = new AsyncDisposableStack()
+  const input = held.use(await openFileInput(file, context.terminal.stdin, options.encoding))
+  if (isCsv(file, input.head)) {
+    const records = await openCsvRecords(input.name, input, options)
+    held.move()
+    return { ...input, ...records }
+  }
+  if (input.head.trim() !== '') refuseFlags(context, csvFlags, notCsv)
+  held.move()
+  const format = new ImportFormat(options)
+  const records = (): ReturnType<OpenFile['records']> => jsonRecordsOf(input, format, options)
+  return { ...input, records, warnings: () => format.warnings(), mayRepeatKeys: options.key !== undefined }
 }
 
 /** Opens a file, or standard input for `-`. @throws BAD_REQUEST if it has another format */
-export async function openFileSource(context: CommandContext, file: string): Promise<ImportSource> {
-  const skip = parsedOption(context, 'skip', integerFrom(0), 'a number') ?? 0
-  const keyFields = parsedOption(context, 'keyField', keyFieldsIn, 'one name, or two with a comma')
-  const input = await openFileInput(file, context.terminal.stdin)
-  const format = new ImportFormat(input.head, keyFields)
-  const unsupported = format.envelope === undefined ? unsupportedFileError(file, input.head, input.isGzip) : undefined
-  if (unsupported !== undefined) {
-    await input[Symbol.asyncDispose]()
-    throw unsupported
-  }
-  const itemOf = ({ ordinal, location, bytes, problem }: Piece): SourceItem => {
-    const parsed = bytes === undefined ? ({ kind: 'problem', problem } as const) : format.parse(bytes)
-    // Skipped records are parsed too, because the first tells the format, and a later one may
-    // repeat the key of any.
-    if (ordinal <= skip) return { kind: 'done', key: parsed.kind === 'problem' ? undefined : parsed.record.key }
-    return parsed.kind === 'problem' ? { kind: 'problem', problem: `${location}: ${parsed.problem}` } : parsed
-  }
+export async function openFileSource(context: CommandContext, name: string): Promise<ImportSource> {
+  const options = fileOptionsOf(context)
+  const file = await openFile(context, name, options)
   return {
     importerOptions: {},
-    hasKeyField: keyFields !== undefined,
+    mayRepeatKeys: file.mayRepeatKeys,
     async read(take, signal) {
-      const { envelope } = format
-      const reader = new ImportReader(
-        undefined,
-        envelope === undefined ? undefined : { bytes: envelope.length, check: (text) => format.problemOfTrailer(text) },
-      )
-      signal.addEventListener('abort', input.interrupt)
+      signal.addEventListener('abort', file.interrupt)
+      let ordinal = 0
       try {
-        for await (const chunk of input.chunks) {
-          for (const piece of reader.push(chunk)) await take(piece.ordinal, itemOf(piece))
-          if (signal.aborted || reader.isStopped) break
+        for await (const records of file.records()) {
+          // Skipped records are parsed too, because the first tells the format, and a later one may
+          // repeat the key of any.
+          for (const parsed of records) {
+            if (++ordinal > options.skip) await take(ordinal, parsed)
+            else await take(ordinal, { kind: 'done', key: parsed.kind === 'problem' ? undefined : parsed.record.key })
+          }
+          if (signal.aborted) break
         }
       } catch (error) {
         if (!signal.aborted) throw error
       }
-      if (!signal.aborted) for (const piece of reader.end()) await take(piece.ordinal, itemOf(piece))
     },
-    progress: input.progress,
-    warnings: () => format.warnings(),
+    progress: file.progress,
+    warnings: file.warnings,
     nameOf: (ordinal) => `record ${formatCount(ordinal)}`,
     resumeAdvice: (ordinal) => `resume with --skip ${ordinal}`,
-    [Symbol.asyncDispose]: input[Symbol.asyncDispose],
+    [Symbol.asyncDispose]: file[Symbol.asyncDispose],
   }
 }

@@ -2,7 +2,7 @@
  * `import SOURCE` reads a file or a Redis server, and writes the records in batches. Invalid or
  * refused records are counted, the first few are shown, and the exit code is not 0. The same holds
  * for all that Sunwise cannot carry over (import-losses.ts), unless the user allows that. If the
- * server fails, the import ends and says how to resume it.
+ * server fails, the import ends and says how to resume it. It replaces no key unless the user asks.
  */
 
 import { SunwiseError } from '../../base/errors.ts'
@@ -10,14 +10,17 @@ import type { HttpClient } from '../../client/http-client.ts'
 import { type CommandContext, clientOf, parsedOption } from '../command-context.ts'
 import { type ExitCode, exitCodeOf, exitCodes, reportFailure } from '../failure.ts'
 import { ProgressBar } from '../progress.ts'
-import { counted, formatBytes, formatCount, formatDuration } from '../quantity.ts'
 import { integerFrom } from '../settings.ts'
-import { note, print } from '../terminal.ts'
+import { note } from '../terminal.ts'
+import { bucketWithKeys } from './bucket-with-keys.ts'
 import { degradedWarning } from './degraded-warning.ts'
+import { DryRun } from './dry-run.ts'
 import { openFileSource } from './file-source.ts'
 import { ImportLosses } from './import-losses.ts'
+import { importTtlMsOf } from './import-options.ts'
 import type { ImportSource, SourceItem } from './import-source.ts'
-import { Importer } from './importer.ts'
+import { printSummary } from './import-summary.ts'
+import { Importer, type ImporterOptions } from './importer.ts'
 
 /** Number of problems that are printed. Further ones are only counted. */
 const problemsShown = 10
@@ -31,11 +34,30 @@ async function openSource(context: CommandContext, name: string, client: HttpCli
   return openRedisSource(context, name, client)
 }
 
-/** Runs an import. Prints the summary on stderr as text, or on stdout as JSON. */
+/** @throws CONFLICT if the import could replace keys, and the user has not asked for that */
+async function checkMayWrite(
+  { options, settings }: CommandContext,
+  client: HttpClient,
+  source: ImportSource,
+): Promise<void> {
+  if (options['overwrite'] === true || options['skip'] !== undefined) return
+  const name = source.importerOptions.bucket ?? settings.bucket
+  if ((await bucketWithKeys(client, [{ name }])) === undefined) return
+  const advice = 'To replace those that are in the input, add --overwrite. Other keys stay'
+  throw new SunwiseError('CONFLICT', `Cannot import: the bucket "${name}" has keys. ${advice}`)
+}
+
+function adviceAfter(failure: unknown, isCutShort: boolean, resumption: string): string {
+  // The same input would fail again, so the user has to correct it first.
+  const isBadInput = !isCutShort || (failure instanceof SunwiseError && failure.code === 'BAD_REQUEST')
+  return isBadInput ? 'to repeat the import, add --overwrite' : `incomplete; ${resumption}`
+}
+
 export async function importCommand(context: CommandContext, sourceName: string): Promise<ExitCode> {
   const { terminal, output } = context
   const concurrency = parsedOption(context, 'concurrency', integerFrom(1, 64), 'a number from 1 to 64') ?? 8
 
+  const ttlMs = importTtlMsOf(context)
   const started = performance.now()
   const seen = { read: 0, invalid: 0, deleted: 0, expired: 0, skippedExpired: 0 }
   let shown = 0
@@ -43,15 +65,20 @@ export async function importCommand(context: CommandContext, sourceName: string)
   const client = clientOf(context, concurrency)
   await using source = await openSource(context, sourceName, client)
   const losses = new ImportLosses(source)
-  const importer = new Importer(client, {
+  const importerOptions: ImporterOptions = {
     ...source.importerOptions,
+    ttlMs,
     concurrency,
     retryMs,
     onResult: (ordinal, record, error) => {
       if (error !== undefined) showProblem(`${source.nameOf(ordinal, record.key)}: ${error.message} (${error.code})`)
       else if ('reason' in record) seen[record.reason]++
     },
-  })
+  }
+  const dryRun = context.options['dryRun'] === true ? new DryRun(importerOptions) : undefined
+  // The check waits for the first record, because an empty input replaces nothing.
+  let isChecked = dryRun !== undefined
+  const importer = dryRun ?? new Importer(client, importerOptions)
   const progress = new ProgressBar(terminal, () => ({
     label: 'import',
     count: importer.counts.stored,
@@ -68,6 +95,8 @@ export async function importCommand(context: CommandContext, sourceName: string)
     seen.read++
     const firstLoss = losses.add(item)
     if (item.kind === 'record' || item.kind === 'deletion') {
+      if (!isChecked) await checkMayWrite(context, client, source)
+      isChecked = true
       if (firstLoss !== undefined) progress.note(`${source.nameOf(ordinal, item.record.key)} ${firstLoss}`)
       return importer.add(ordinal, item.record)
     }
@@ -110,29 +139,14 @@ export async function importCommand(context: CommandContext, sourceName: string)
   const expired = seen.expired + seen.skippedExpired
   const summary = { read, stored, deleted, failed: failures, unknown, expired, ...losses.counts(), bytes, resumeAfter }
   const lost = losses.describe()
-  if (output === 'json') {
-    await print(terminal.stdout, `${JSON.stringify({ ...summary, elapsedMs: Math.round(elapsedMs) })}\n`)
-  } else {
-    const others = {
-      deleted,
-      failed: failures,
-      'with unknown outcome': unknown,
-      'already expired': seen.skippedExpired,
-      'expired and deleted': seen.expired,
-    }
-    const parts = [
-      `${counted(stored, 'record')} stored`,
-      ...Object.entries(others).flatMap(([what, count]) => (count > 0 ? `${formatCount(count)} ${what}` : [])),
-      ...lost,
-    ]
-    const speed = `${formatCount(stored / (elapsedMs / 1000))}/s`
-    note(terminal, `${parts.join(', ')}; ${formatBytes(bytes)} in ${formatDuration(elapsedMs)} (${speed})`)
-  }
+  await printSummary(context, summary, { skippedExpired: seen.skippedExpired, lost, elapsedMs, shown: dryRun?.shown })
   if (importer.isDegraded) note(terminal, degradedWarning('write'))
-  for (const warning of source.warnings?.() ?? []) note(terminal, `warning: ${warning}`)
-  // The same input would fail again, and its error says what to do instead.
-  const isBadInput = failure instanceof SunwiseError && failure.code === 'BAD_REQUEST'
-  if (isCutShort && !isBadInput) note(terminal, `incomplete; ${source.resumeAdvice(resumeAfter)}`)
+  for (const warning of [source.warnings?.() ?? [], dryRun?.warnings() ?? []].flat())
+    note(terminal, `warning: ${warning}`)
+  if (dryRun !== undefined) note(terminal, 'dry run: nothing was written')
+  // An import that has written nothing can run again as it is.
+  else if (bytes + unknown > 0 && (isCutShort || failures + unknown > 0))
+    note(terminal, adviceAfter(failure, isCutShort, source.resumeAdvice(resumeAfter)))
   if (failure !== undefined) {
     reportFailure(terminal, failure, output)
     return exitCodeOf(failure)

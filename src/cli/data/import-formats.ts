@@ -2,22 +2,25 @@
  * Recognizes the format of an import by its content, and converts its records.
  *
  *     {"key":"a","value":"on"}                             Sunwise (import-record.ts)
+ *     {"a":"on","b":{"n":1}}                               one object that maps keys to values
  *     {"Item":{"id":{"S":"p1"}}}                           an export of DynamoDB to S3
  *     {"Items":[{"id":{"S":"p1"}}],"Count":1}              aws dynamodb scan
  *     [{"key":"a","flags":0,"value":"b24="}]               consul kv export
  *     [{"Key":"a","Flags":0,"Value":"b24="}]               Consul's GET /v1/kv/?recurse
  *     {"header":{},"kvs":[{"key":"YQ==","value":"b24="}]}  etcdctl get -w json
  *
+ * The items of DynamoDB and the keys of etcd may also come without their wrappers, as from `jq`.
  * The first record decides for the whole input, so no later one is read in another way by accident.
  */
 
+import { SunwiseError } from '../../base/errors.ts'
 import { tryParseJson } from '../../base/json.ts'
 import { quote } from '../../base/suggestion.ts'
-import { formatCount } from '../quantity.ts'
 import { DynamoDbItems, isDynamoDbItem } from './dynamodb-items.ts'
+import type { FileOptions } from './import-options.ts'
 import {
   decodeBase64,
-  isExpiryName,
+  isLikeRecord,
   type JsonRecord,
   keyProblem,
   type Loss,
@@ -27,13 +30,15 @@ import {
   parseJsonRecord,
   problem,
   repeatedFieldProblem,
+  sourcesOfMembers,
 } from './import-record.ts'
-import { keyedBy } from './key-fields.ts'
+import { WholeRecords } from './whole-record.ts'
 
 /** The beginning of a response that has its records in an array, up to the bracket of that array. */
 const envelopes = {
   etcd: /^\s*\{(\s*"(header|count|more)"\s*:\s*(\{[^{}]*\}|\w+)\s*,)+\s*"kvs"\s*:\s*(?=\[)/,
-  scan: /^\s*\{(\s*"(Count|ScannedCount|ConsumedCapacity)"\s*:\s*(\{[^{}]*\}|\w+)\s*,)*\s*"Items"\s*:\s*(?=\[\s*(\]\s*,\s*"(Scanned)?Count"|\{\s*"[^"]*"\s*:\s*\{\s*"([SNB]S?|BOOL|NULL|M|L)"))/,
+  DynamoDB:
+    /^\s*\{(\s*"(Count|ScannedCount|ConsumedCapacity)"\s*:\s*(\{[^{}]*\}|\w+)\s*,)*\s*"Items"\s*:\s*(?=\[\s*(\]\s*,\s*"(Scanned)?Count"|\{\s*"[^"]*"\s*:\s*\{\s*"([SNB]S?|BOOL|NULL|M|L)"))/,
 }
 
 type Converter = (record: JsonRecord) => ParsedRecord
@@ -55,71 +60,130 @@ function strictly(store: keyof typeof knownFields, convert: (members: Members) =
   }
 }
 
-export class ImportFormat {
-  /** The text before the array of records, as Latin-1. Undefined if the input has only records. */
-  readonly envelope: string | undefined
-  readonly #keyFields: readonly string[] | undefined
-  #convert: Converter | undefined
-  /** The records that are stored whole although a field looks like their expiry, and one such field. */
-  #expiring: { count: number; readonly field: string } | undefined
+/** A response that has its records in an array. `text` comes before that array. */
+export type Wrapper = { readonly store: keyof typeof envelopes; readonly text: string }
 
-  /** `head` has the first bytes of the input, as Latin-1. */
-  constructor(head: string, keyFields: readonly string[] | undefined) {
-    this.#keyFields = keyFields
-    const text = head.replace(/^\xef\xbb\xbf/, '   ')
-    const [etcd, scan] = [envelopes.etcd.exec(text), envelopes.scan.exec(text)]
-    this.envelope = (etcd ?? scan)?.[0]
-    if (etcd !== null && keyFields === undefined) this.#convert = strictly('etcd', etcdRecordOf)
-    if (scan !== null) {
-      const items = new DynamoDbItems(keyFields)
-      this.#convert = (record) => repeatedFieldProblem(record) ?? items.parseRecord(record.members)
-    }
+export function envelopeOf(head: string): Wrapper | undefined {
+  for (const store of ['etcd', 'DynamoDB'] as const) {
+    const text = envelopes[store].exec(head)?.[0]
+    if (text !== undefined) return { store, text }
+  }
+  return undefined
+}
+
+/** Checks the text after the array of an envelope. Returns why records may be missing, if so. */
+export function problemOfTrailer(envelope: string, trailer: string): string | undefined {
+  const response = tryParseJson(`${envelope}[]${trailer}`) as Members | undefined
+  if (response === undefined)
+    return 'the response is cut short, or other text follows it. Import each response by itself'
+  const isPartial = response['more'] || response['NextToken'] || response['LastEvaluatedKey']
+  return isPartial ? 'the response has only a part of the keys. Repeat the export without a limit' : undefined
+}
+
+type FormatOptions = Pick<FileOptions, 'key' | 'ttlMs' | 'ttlField'>
+
+const entriesPerChunk = 1000
+
+export class ImportFormat {
+  readonly #options: FormatOptions
+  #convert: Converter | undefined
+  #warnings = (): readonly string[] => []
+
+  constructor(options: FormatOptions) {
+    this.#options = options
+  }
+
+  /** Takes the format from an envelope, instead of from the first record. @throws as `parse` does */
+  expect(store: Wrapper['store']): void {
+    this.#convert ??= store === 'etcd' ? this.#pairsOf(store, etcdRecordOf) : this.#bareItems()
   }
 
   /** @throws BAD_REQUEST if no record can be imported correctly with these options */
   parse(bytes: Uint8Array): ParsedRecord {
     const record = parseJsonRecord(bytes)
     if (typeof record === 'string') return problem(record)
-    this.#convert ??= this.#converterFor(record.members)
+    this.#convert ??= this.#converterFor(record.members) ?? nativeConverter
     return this.#convert(record)
   }
 
-  /** Checks the text after the array of an envelope. Returns why records may be missing, if so. */
-  problemOfTrailer(trailer: string): string | undefined {
-    const response = tryParseJson(`${this.envelope}[]${trailer}`) as Members | undefined
-    if (response === undefined)
-      return 'the response is cut short, or other text follows it. Import each response by itself'
-    const isPartial = response['more'] || response['NextToken'] || response['LastEvaluatedKey']
-    return isPartial ? 'the response has only a part of the keys. Repeat the export without a limit' : undefined
+  /** Takes the only record of an input. Returns its members in chunks, if it maps keys to values. */
+  entriesOf(bytes: Uint8Array): Iterable<ParsedRecord[]> | undefined {
+    const record = this.#convert === undefined ? parseJsonRecord(bytes) : ''
+    if (typeof record === 'string' || isLikeRecord(record.members) || this.#converterFor(record.members))
+      return undefined
+    this.#warnings = () => [
+      "the input is one JSON object, so each member is a key. To store it whole, add --key '<NAME>'",
+    ]
+    return chunksOfEntries(record.text)
   }
 
-  warnings(): string[] {
-    if (this.#expiring === undefined) return []
-    const { count, field } = this.#expiring
-    const what = `records in which a field such as ${quote(field)} is only a part of the value, and sets no expiry`
-    return [`${what}: ${formatCount(count)}`]
+  warnings(): readonly string[] {
+    return this.#warnings()
   }
 
-  #converterFor(first: Members): Converter {
-    const keyFields = this.#keyFields
+  /** Returns undefined for the format of Sunwise. */
+  #converterFor(first: Members): Converter | undefined {
+    const { key, ttlField } = this.#options
     if (Object.keys(first).length === 1 && isDynamoDbItem(first['Item'])) {
-      const items = new DynamoDbItems(keyFields)
+      const items = this.#items()
       return strictly('DynamoDB', (members) => items.parseRecord(members['Item']))
     }
-    if (keyFields !== undefined) return ({ text, members }) => this.#whole(members, keyedBy(keyFields, text, members))
+    if (isDynamoDbItem(first)) return this.#bareItems()
+    const isOf = (store: 'etcd' | 'Consul'): boolean =>
+      key === undefined || Object.keys(first).every((name) => knownFields[store].test(name))
+    if ('key' in first && 'mod_revision' in first && isOf('etcd')) return this.#pairsOf('etcd', etcdRecordOf)
     const pair = consulPairOf(first)
-    if (pair === undefined) return (record) => nativeRecordOf(record, Date.now())
-    return strictly('Consul', (members) => consulRecordOf(members, pair.namespace))
+    if (pair !== undefined && isOf('Consul'))
+      return this.#pairsOf('Consul', (members) => consulRecordOf(members, pair.namespace))
+    if (key === undefined && ttlField !== undefined)
+      throw new SunwiseError(
+        'BAD_REQUEST',
+        '--ttl-field is for whole records: add --key, which says how to build their keys',
+      )
+    if (key === undefined) return undefined
+    const records = new WholeRecords(key, this.#options)
+    this.#warnings = () => records.warnings()
+    return ({ text, members }) => records.ofJson(text, members)
   }
 
-  /** Returns a record that is stored whole, and counts it if a field looks like its expiry. */
-  #whole(members: Members, parsed: ParsedRecord): ParsedRecord {
-    const field = parsed.kind === 'record' ? Object.keys(members).find(isExpiryName) : undefined
-    if (field === undefined) return parsed
-    this.#expiring ??= { count: 0, field }
-    this.#expiring.count++
-    return parsed
+  #items(): DynamoDbItems {
+    const items = new DynamoDbItems(this.#options)
+    this.#warnings = () => items.warnings()
+    return items
   }
+
+  #bareItems(): Converter {
+    const items = this.#items()
+    return (record) => repeatedFieldProblem(record) ?? items.parseRecord(record.members)
+  }
+
+  /** Converts the keys of etcd or Consul, which have no expiry, and must not get that of the bucket. */
+  #pairsOf(store: 'etcd' | 'Consul', convert: (members: Members) => ParsedRecord): Converter {
+    const { key, ttlField, ttlMs = Infinity } = this.#options
+    if (ttlField !== undefined || (key !== undefined && !key.isOnly(/^key$/i))) {
+      const why = `The input has the keys and values of ${store}, which are copied as they are`
+      throw new SunwiseError('BAD_REQUEST', `${why}. Leave out --key, --key-field and --ttl-field`)
+    }
+    return strictly(store, (members) => {
+      const parsed = convert(members)
+      // A key with a lease was not meant to stay.
+      if (parsed.kind !== 'record' || parsed.losses?.includes('lease of etcd')) return parsed
+      return { ...parsed, record: { ...parsed.record, ttlMs } }
+    })
+  }
+}
+
+const nativeConverter: Converter = (record) => nativeRecordOf(record, Date.now())
+
+function* chunksOfEntries(object: string): Generator<ParsedRecord[]> {
+  const chunk: ParsedRecord[] = []
+  for (const [name, source] of sourcesOfMembers(object)) {
+    const record = parseJsonRecord(Buffer.from(`{"key":${JSON.stringify(name)},"value":${source}}`)) as JsonRecord
+    const parsed = nativeConverter(record)
+    chunk.push(parsed.kind === 'problem' ? problem(`the member ${quote(name)}: ${parsed.problem}`) : parsed)
+    if (chunk.length === entriesPerChunk) yield chunk.splice(0)
+  }
+  yield chunk
 }
 
 function consulRecordOf(members: Members, namespace: string): ParsedRecord {

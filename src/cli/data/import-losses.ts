@@ -20,9 +20,9 @@ export class ImportLosses {
   readonly #mayRepeatKeys: boolean
   readonly #keys: SeenKeys | undefined
 
-  constructor(source: Pick<ImportSource, 'importerOptions' | 'skipped' | 'hasKeyField'>, keys = new SeenKeys()) {
+  constructor(source: Pick<ImportSource, 'importerOptions' | 'skipped' | 'mayRepeatKeys'>, keys = new SeenKeys()) {
     // The export of a key-value store has each key once, so it need not fail for its size alone.
-    this.#mayRepeatKeys = source.hasKeyField === true
+    this.#mayRepeatKeys = source.mayRepeatKeys === true
     this.#skipped = new Map(source.skipped)
     // A scan of Redis may return a key twice, but that replaces nothing.
     this.#keys = source.importerOptions.isRestore ? undefined : keys

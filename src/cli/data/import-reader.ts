@@ -1,7 +1,7 @@
 /**
- * Splits the input of an import into records: the lines of NDJSON, or the elements of one JSON
- * array. The first byte decides which. The array may be inside an envelope, such as a response of
- * etcd. import-record.ts parses the records.
+ * Splits the input of an import into records: the lines of NDJSON, the objects that `jq` prints, or
+ * the elements of one JSON array. The array may be inside an envelope, such as a response of etcd.
+ * import-record.ts parses the records.
  *
  * Between chunks, it keeps at most one record of `recordBytesMax`. A longer record is skipped and
  * reported, and the import continues. An error in NDJSON affects only its line. An error between
@@ -9,7 +9,7 @@
  */
 
 import { keyJsonBytesMax } from '../../config.ts'
-import { type JsonFault, JsonSplitter } from '../../server/http/parsing/json-splitter.ts'
+import { type JsonFault, type JsonForm, JsonSplitter } from '../../server/http/parsing/json-splitter.ts'
 
 /** A record or an error. `ordinal` counts non-empty lines or elements from 1. */
 export type Piece = {
@@ -22,7 +22,7 @@ export type Piece = {
 }
 
 const problems: Partial<Record<JsonFault, string>> = {
-  missingElement: 'an element of the JSON array is missing',
+  missingElement: 'a JSON value is missing, or a bracket has no opening one',
   missingComma: 'a comma is missing between two elements of the JSON array',
   textAfterArray: 'unexpected text after the JSON array',
   notClosed: 'the JSON array is not closed: the input may have been cut short',
@@ -39,6 +39,14 @@ export type Envelope = {
 /** No more of the text after an array is read. */
 const trailerBytesMax = 64 * 1024
 
+/** Returns how the records are separated in a text that begins with `head`. */
+export function formOf(head: string): JsonForm {
+  const text = head.trimStart()
+  if (text.startsWith('[')) return 'array'
+  const isSpread = /^\{([^\n]*[{[,])?[ \t]*\r?\n|^\{[^\n]*(\n\s*["},]|\r[^\n])/.test(text)
+  return isSpread ? 'values' : 'lines'
+}
+
 /** Call `push` for each chunk and then `end`. Each call returns the pieces that it completed. */
 export class ImportReader {
   readonly splitter: JsonSplitter
@@ -49,11 +57,11 @@ export class ImportReader {
   /** The text after the array of an envelope, as Latin-1. Undefined until it begins. */
   #trailer: string | undefined
 
-  constructor(bytesMax: number = keyJsonBytesMax, envelope?: Envelope) {
+  constructor(form: JsonForm, bytesMax: number = keyJsonBytesMax, envelope?: Envelope) {
     this.#envelope = envelope
     this.#bytesToSkip = envelope?.bytes ?? 0
     const limits = { bytesMax, depthMax: Number.POSITIVE_INFINITY, membersMax: Number.POSITIVE_INFINITY }
-    this.splitter = new JsonSplitter('detect', limits, {
+    this.splitter = new JsonSplitter(form, limits, {
       element: (bytes, from, to) => this.#add(bytes.subarray(from, to), undefined),
       fault: (fault) => {
         if (fault === 'textAfterArray' && envelope !== undefined) this.#trailer = ''

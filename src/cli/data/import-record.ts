@@ -11,6 +11,8 @@
  *   ... ,"siblings":[{"value":"b","expiresAtMs":...}]     further values of the key
  *   {"key":"a","deleted":true}                            deletes the key
  *
+ * It also reads the lines of `list --values -o json`, which only count the siblings of a key.
+ *
  * Expired values are skipped. A record with no other value deletes its key, because it replaces
  * what the key had. An `expiresAtMs` in seconds or microseconds is refused.
  *
@@ -54,7 +56,7 @@ export type JsonRecord = {
 }
 
 /** What a record had in its source, and does not have in Sunwise. */
-export type Loss = 'flags of Consul' | 'session of Consul' | 'lease of etcd' | 'expiry of DynamoDB'
+export type Loss = 'flags of Consul' | 'session of Consul' | 'lease of etcd' | 'siblings'
 
 /** A record, a deletion, or the reason why it is invalid. */
 export type ParsedRecord =
@@ -63,7 +65,7 @@ export type ParsedRecord =
   | { readonly kind: 'problem'; readonly problem: string }
 
 const valueMembers = ['value', 'value64', 'contentType', 'ttl', 'expiresAtMs']
-const recordMembers = ['key', 'key64', ...valueMembers, 'etag', 'siblings', 'deleted']
+const recordMembers = ['key', 'key64', ...valueMembers, 'etag', 'modifiedAtMs', 'siblings', 'deleted']
 /** Deeper nesting is refused before JSON.parse runs. DynamoDB has 32 levels, and its JSON two for each. */
 const depthMax = 72
 
@@ -121,17 +123,22 @@ function valueEndAt(text: string, start: number): number {
   return text.length
 }
 
-/** Returns the source text of the last member `name` in `text`, which must be a valid JSON object. */
-export function sourceOfMember(text: string, name: string): string {
-  let source = ''
+/** Yields the name and the source text of each member in `text`, which must be a valid JSON object. */
+export function* sourcesOfMembers(text: string): Generator<[name: string, source: string]> {
   for (let nameStart = text.indexOf('"'); nameStart !== -1; ) {
     const nameEnd = closingQuoteAt(text, nameStart) + 1
     const valueStart = text.indexOf(':', nameEnd) + 1
     const valueEnd = valueEndAt(text, valueStart)
-    if (JSON.parse(text.slice(nameStart, nameEnd)) === name) source = text.slice(valueStart, valueEnd).trim()
+    yield [JSON.parse(text.slice(nameStart, nameEnd)), text.slice(valueStart, valueEnd).trim()]
     nameStart = text.indexOf('"', valueEnd)
   }
-  return source
+}
+
+/** Returns the source text of the last member `name` in `text`, which must be a valid JSON object. */
+export function sourceOfMember(text: string, name: string): string {
+  let found = ''
+  for (const [other, source] of sourcesOfMembers(text)) if (other === name) found = source
+  return found
 }
 
 /** Decodes base64 in either alphabet, with or without padding. Returns undefined if the text is invalid. */
@@ -164,7 +171,7 @@ function valueIn(members: Members, text: string | undefined): ImportValue | stri
   const { value, value64 } = members
   if ((value === undefined) === (value64 === undefined)) return 'needs either value or value64'
   let bytes: Uint8Array | undefined
-  let { contentType } = members
+  let contentType = members['contentType'] ?? undefined
   if (value64 !== undefined) {
     bytes = typeof value64 === 'string' ? decodeBase64(value64) : undefined
     if (bytes === undefined) return 'value64 is not base64'
@@ -210,56 +217,70 @@ export function parseImportRecord(bytes: Uint8Array, nowMs: number): ParsedRecor
   return typeof record === 'string' ? problem(record) : nativeRecordOf(record, nowMs)
 }
 
-export const keyFieldAdvice = '--key-field NAME stores each whole record as the value, and no field sets an expiry'
+const keyAdvice = "--key '<NAME>' takes the key from the field NAME, and stores each whole record as the value"
 
 /** Returns whether the name of a field suggests an expiry, such as `ttl`, `cacheTtl` or `expiration_ttl`. */
 export const isExpiryName = (name: string): boolean => /expir/i.test(name) || /(^|[_-])ttl|Ttl|TTL/.test(name)
 
 /**
  * Says what to do about an unknown field. A record with a key and a value is probably an entry of
- * another store, and --key-field would store its wrapping as the value.
+ * another store, and --key would store its wrapping as the value.
  */
 function adviceFor(name: string, members: Members): string {
   const has = (pattern: RegExp): boolean => Object.keys(members).some((other) => pattern.test(other))
-  if (!has(/^key(64)?$/i) || !has(/^value(64)?$/i)) return suggestionFor(name, recordMembers) || `; ${keyFieldAdvice}`
+  if (!has(/^key(64)?$/i) || !has(/^value(64)?$/i)) return suggestionFor(name, recordMembers) || `; ${keyAdvice}`
   if (isExpiryName(name)) return '; write an expiry like "ttl":"3600s", or as "expiresAtMs" in milliseconds since 1970'
   if (/base64|encoding/i.test(name)) return '; remove it, and write a value that is in base64 as "value64"'
   return suggestionFor(name, recordMembers) || `. Rename or remove it: a record has only ${recordMembers.join(', ')}`
 }
 
+/** Whether a record is the last line of an export, or of a list, that has failed. */
+const isFailureLine = (members: Members): boolean => isObject(members['problem']) && Object.keys(members).length === 1
+
+/** Whether an object could be meant as one record, however wrong, and not as a map of keys to values. */
+export const isLikeRecord = (members: Members): boolean =>
+  isFailureLine(members) || Object.keys(members).some((name) => /^(key|value)(64)?$/i.test(name))
+
+/** Returns the key of a record, or what is wrong with it. */
+function keyIn({ text, members: { key, key64 } }: JsonRecord): Uint8Array | string {
+  if ((key === undefined) === (key64 === undefined)) return 'needs either key or key64'
+  const keyText = typeof key === 'number' ? sourceOfMember(text, 'key') : (key ?? key64)
+  if (typeof keyText !== 'string') return 'the key is neither text nor a number'
+  if (!keyText.isWellFormed()) return 'the key has an unpaired surrogate'
+  const bytes = key === undefined ? decodeBase64(keyText) : Buffer.from(keyText)
+  return bytes === undefined ? 'key64 is not base64' : (keyProblem(bytes) ?? bytes)
+}
+
 /** Reads a record in the format of `export`. */
 export function nativeRecordOf(record: JsonRecord, nowMs: number): ParsedRecord {
   const { text, members } = record
+  if (isFailureLine(members)) return problem('the export has failed here, so keys are missing. Repeat it')
   for (const name of Object.keys(members)) {
     if (!recordMembers.includes(name))
       return problem(`has an unknown field ${JSON.stringify(name.slice(0, 40))}${adviceFor(name, members)}`)
   }
   const repeated = repeatedFieldProblem(record, 'value')
   if (repeated !== undefined) return repeated
-  const { key, key64, siblings = [] } = members
-  if ((key === undefined) === (key64 === undefined)) return problem('needs either key or key64')
-  const keyText = key ?? key64
-  if (typeof keyText !== 'string') return problem('the key is not text')
-  if (!keyText.isWellFormed()) return problem('the key has an unpaired surrogate')
-  const keyBytes = key === undefined ? decodeBase64(keyText) : Buffer.from(keyText)
-  if (keyBytes === undefined) return problem('key64 is not base64')
-  const wrong = keyProblem(keyBytes)
-  if (wrong !== undefined) return problem(wrong)
+  const keyBytes = keyIn(record)
+  if (typeof keyBytes === 'string') return problem(keyBytes)
 
   if ('deleted' in members) {
     if (members['deleted'] === true && Object.keys(members).length === 2)
       return { kind: 'deletion', record: { key: keyBytes, reason: 'deleted' } }
     return problem('a deletion has only its key and "deleted":true; remove "deleted" to store a value')
   }
-  if (!Array.isArray(siblings)) return problem('siblings is not a list')
+  const { siblings = [] } = members
+  const isCount = typeof siblings === 'number'
+  if (!isCount && !Array.isArray(siblings)) return problem('siblings is not a list')
   const live: ImportValue[] = []
-  for (const value of [valueIn(members, text), ...siblings.map(siblingIn)]) {
+  for (const value of [valueIn(members, text), ...(isCount ? [] : siblings.map(siblingIn))]) {
     if (typeof value === 'string') return problem(value)
     if ((value.expiresAtMs ?? Number.POSITIVE_INFINITY) > nowMs) live.push(value)
   }
   const [winner, ...others] = live
   if (winner === undefined) return { kind: 'deletion', record: { key: keyBytes, reason: 'expired' } }
-  return { kind: 'record', record: { key: keyBytes, ...winner, siblings: others.length === 0 ? undefined : others } }
+  const stored = { key: keyBytes, ...winner, siblings: others.length === 0 ? undefined : others }
+  return { kind: 'record', record: stored, ...(isCount && siblings > 1 && { losses: ['siblings'] }) }
 }
 
 /**

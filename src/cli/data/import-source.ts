@@ -1,5 +1,6 @@
 /** What `import` reads from: a file (file-source.ts) or a Redis server (redis-source.ts). */
 import type { ProgressState } from '../progress.ts'
+import type { FileInput } from './file-input.ts'
 import type { ParsedRecord } from './import-record.ts'
 import type { ImporterOptions } from './importer.ts'
 
@@ -27,8 +28,8 @@ export type SourceItem =
 
 export type ImportSource = AsyncDisposable & {
   readonly importerOptions: Pick<ImporterOptions, 'bucket' | 'isRestore'>
-  /** Whether the user has chosen the field for the keys, which then need not be unique. */
-  readonly hasKeyField?: boolean
+  /** Whether the keys come from fields that need not be unique. */
+  readonly mayRepeatKeys?: boolean
   /** The numbers of things that `read` does not visit, although the user may expect them. */
   readonly skipped?: ReadonlyMap<SkipReason, number>
   /** Passes each item to `take`, and waits for it. Ends early when `signal` aborts. */
@@ -42,3 +43,11 @@ export type ImportSource = AsyncDisposable & {
   /** Says how to complete an import that has settled all items up to `ordinal`. */
   resumeAdvice(ordinal: number): string
 }
+
+/** The content of a file, in one of its formats. */
+export type FileRecords = Required<Pick<ImportSource, 'mayRepeatKeys' | 'warnings'>> & {
+  /** Yields the records in chunks. The text of a problem says where it is. Call it once. */
+  records(): AsyncIterable<readonly ParsedRecord[]>
+}
+
+export type OpenFile = FileRecords & Pick<FileInput, 'progress' | 'interrupt' | typeof Symbol.asyncDispose>

@@ -34,7 +34,7 @@ const recordErrors: readonly ErrorCode[] = ['VALUE_TOO_LARGE', 'VERSION_SET_TOO_
 type ImportWrite = ImportRecord | ImportDeletion
 type Pending = { readonly ordinal: number; readonly name: string; readonly record: ImportWrite }
 
-function sizeOfRecord(record: ImportWrite): number {
+export function sizeOfRecord(record: ImportWrite): number {
   if ('reason' in record) return record.key.length
   const { key, value, siblings = [] } = record
   return siblings.reduce((sum, sibling) => sum + sibling.value.length, key.length + value.length)
@@ -71,6 +71,8 @@ export type ImporterOptions = {
    * the bucket's time to live does not apply. Each write is synced on a majority of its replicas.
    */
   readonly isRestore?: boolean
+  /** For the values that have no expiry of their own. Infinity: they never expire. */
+  readonly ttlMs?: number | undefined
   /** Called once per record, in any order. `error` is undefined if the record was stored. */
   readonly onResult?: (ordinal: number, record: ImportWrite, error: SunwiseError | undefined) => void
 }
@@ -260,8 +262,8 @@ export class Importer {
   }
 
   #writeOf({ ttlMs, expiresAtMs, contentType }: ImportValue): WriteRequest {
-    const isForever = this.#options.isRestore && expiresAtMs === undefined
-    return { ttlMs: ttlMs ?? (isForever ? Number.POSITIVE_INFINITY : undefined), expiresAtMs, contentType }
+    const { isRestore, ttlMs: defaultMs = isRestore ? Number.POSITIVE_INFINITY : undefined } = this.#options
+    return { ttlMs: ttlMs ?? (expiresAtMs === undefined ? defaultMs : undefined), expiresAtMs, contentType }
   }
 
   #settle(pending: Pending, error: SunwiseError | undefined): void {

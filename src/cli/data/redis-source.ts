@@ -20,6 +20,7 @@ import { type CommandContext, textOption } from '../command-context.ts'
 import { redisBucketIn } from '../document.ts'
 import { redisPortDefault } from '../settings.ts'
 import { jsonText, note } from '../terminal.ts'
+import { fileFlags, refuseFlags } from './import-options.ts'
 import type { ImportSource, SkipReason, SourceItem } from './import-source.ts'
 import { isWrongType, RedisConnection, type RedisSourceServer } from './redis-connection.ts'
 
@@ -206,8 +207,7 @@ async function takeInventory(servers: readonly RedisSourceServer[], database: nu
 
 /** Connects to Redis. @throws SunwiseError */
 export async function openRedisSource(context: CommandContext, url: string, client: HttpClient): Promise<ImportSource> {
-  if (context.options['skip'] !== undefined || context.options['keyField'] !== undefined)
-    throw new SunwiseError('BAD_CONFIG', '--skip and --key-field are for files: leave them out for Redis')
+  refuseFlags(context, fileFlags, 'is for files: leave it out for Redis')
   const { server, database, namesDatabase } = parseUrl(url, context.terminal.environment['REDISCLI_AUTH'])
   const servers = await primariesOf(context, server)
   const {
@@ -226,7 +226,8 @@ export async function openRedisSource(context: CommandContext, url: string, clie
   const others = `other databases have keys too: ${[...otherDatabases].join(', ')}`
   const warning = `${others}. Import each database by its number, with a URL that ends in /0, /1 and so on`
   // Only the flag counts: SUNWISE_BUCKET is the default for commands that know no better bucket.
-  const bucket = textOption(context, 'bucket') ?? (await ensureBucketOf(client, database))
+  const bucket =
+    textOption(context, 'bucket') ?? (context.options['dryRun'] === true ? '' : await ensureBucketOf(client, database))
   const valueBytesMax = await client.valueBytesMax()
   const windowKeys = Math.floor(windowBytes / valueBytesMax)
   let count = 0
@@ -252,7 +253,7 @@ export async function openRedisSource(context: CommandContext, url: string, clie
     },
     progress: () => ({ count, countTotal, unit: 'keys', bytes: 0 }),
     nameOf: (_, key) => `key ${jsonText(Buffer.from(key.subarray(0, 100)).toString())}`,
-    resumeAdvice: () => 'run the import again',
+    resumeAdvice: () => 'run the import again with --overwrite',
     [Symbol.asyncDispose]: async () => {},
   }
 }

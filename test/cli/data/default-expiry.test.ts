@@ -21,7 +21,7 @@ test('Values that never expire stay so through export, backup export and import,
     const bucket = await source.putBucket(name, { ...kind, ttlMs: hourMs })
     const copied = await copy.putBucket(name, { ...kind, ttlMs: hourMs })
     const check = async (exported: string): Promise<void> => {
-      await succeed(`import - ${at('copy')}`, exported)
+      await succeed(`import - --overwrite ${at('copy')}`, exported)
       await succeed(`backup create ${backups} --incremental --data-dir ${join(root, 'source')} --timeout 30s`)
       const expected = linesOf((await succeed(`export - ${at('source')}`)).output)
       assert.deepEqual(linesOf((await succeed(`export - ${at('copy')}`)).output), expected)
@@ -46,7 +46,7 @@ test('Values that never expire stay so through export, backup export and import,
     await check(output)
     assert.equal((await copied.get('later'))!.expiresAtMs, undefined)
 
-    await succeed(`import - ${at('copy')}`, '{"key":"by hand","value":"c"}\n')
+    await succeed(`import - --overwrite ${at('copy')}`, '{"key":"by hand","value":"c"}\n')
     assert.notEqual((await copied.get('by hand'))!.expiresAtMs, undefined)
   }
 })

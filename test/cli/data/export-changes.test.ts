@@ -33,7 +33,7 @@ test('An export of changes has changed, deleted and expired keys, and an import 
     assert.match(errors, /^1 record and 2 deletions exported/)
     assert.match(linesOf(output)[0]!, /^{"key":"ada","value":"new"/)
     assert.deepEqual(linesOf(output).slice(1), ['{"key":"bob","deleted":true}', '{"key":"eve","deleted":true}'])
-    assert.match((await succeed(`import - ${at('copy')}`, output)).errors, /^1 record stored, 2 deleted/)
+    assert.match((await succeed(`import - --overwrite ${at('copy')}`, output)).errors, /^1 record stored, 2 deleted/)
     const [expected, copied] = await Promise.all(['source', 'copy'].map((store) => succeed(`export - ${at(store)}`)))
     assert.deepEqual(linesOf(copied!.output), linesOf(expected!.output))
     const unchanged = await succeed(`export - --since ${second} ${at('source')}`)
@@ -41,7 +41,10 @@ test('An export of changes has changed, deleted and expired keys, and an import 
     assert.doesNotMatch(unchanged.errors, /warning/)
 
     const expired = '{"key":"ada","value":"brief","expiresAtMs":1700000000000}\n'
-    assert.match((await succeed(`import - ${at('copy')}`, expired)).errors, /^0 records stored, 1 expired and deleted/)
+    assert.match(
+      (await succeed(`import - --overwrite ${at('copy')}`, expired)).errors,
+      /^0 records stored, 1 expired and deleted/,
+    )
     assert.equal(await copy.bucket(name).get('ada'), undefined)
   }
 })

@@ -1,49 +1,13 @@
 /** `sunwise import` with the exports of other stores, and with files that it cannot read. */
 import assert from 'node:assert/strict'
-import { writeFileSync } from 'node:fs'
+import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { Readable } from 'node:stream'
 import { test } from 'node:test'
 import { gzipSync, zstdCompressSync } from 'node:zlib'
-import { runCommandLine } from '../../../src/cli/program.ts'
-import { FakeServer } from '../../client/fake-server.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
-import { FakeTerminal } from '../fake-terminal.ts'
+import { assertImports, assertLoses, base64, lines, run } from './run-import.ts'
 
 const folder = temporaryDirectory()
-
-/** Runs `import` with `words`. Standard input has `input`, in small chunks. */
-async function run(input: string | Buffer, words = '-') {
-  await using server = await FakeServer.start()
-  const terminal = new FakeTerminal()
-  const bytes = Buffer.from(input)
-  const chunks = Array.from({ length: Math.ceil(bytes.length / 7) }, (_, at) => bytes.subarray(7 * at, 7 * at + 7))
-  terminal.stdin = Readable.from(chunks)
-  terminal.environment['SUNWISE_ENDPOINT'] = server.origin
-  const code = await runCommandLine(['import', ...words.split(' ')], terminal, { startServer: () => assert.fail() })
-  const stored = Object.fromEntries(
-    Array.from(server.values, ([key, [first]]) => [key, first!.value.toString('latin1')]),
-  )
-  return { code, stored, output: terminal.output, errors: terminal.errorText }
-}
-
-async function assertImports(input: string | Buffer, expected: object, words = '-'): Promise<string> {
-  const { code, stored, errors } = await run(input, words)
-  assert.deepEqual({ code, stored }, { code: 0, stored: expected }, errors)
-  return errors
-}
-
-/** Asserts that an import stores `expected` but fails, unless it allows the loss. Returns what it printed. */
-async function assertLoses(input: string, expected: object, words = '-'): Promise<string> {
-  const { code, stored, errors } = await run(input, words)
-  assert.deepEqual({ code, stored }, { code: 1, stored: expected }, errors)
-  assert.match(errors, /add --allow-loss\n$/)
-  assert.doesNotMatch(await assertImports(input, expected, `${words} --allow-loss`), /--allow-loss/)
-  return errors
-}
-
-const lines = (...records: unknown[]): string => records.map((record) => `${JSON.stringify(record)}\n`).join('')
-const base64 = (text: string): string => Buffer.from(text, 'latin1').toString('base64')
 
 test('import converts every type of DynamoDB to plain JSON, and keeps the digits of numbers', async () => {
   const Item = {
@@ -55,24 +19,24 @@ test('import converts every type of DynamoDB to plain JSON, and keeps the digits
   const p1 =
     '{"id":"p1","big":12345678901234567890.50,"parts":[false,null,"AP8=",{"S":"\\""}],' +
     '"sets":{"a":["x"],"b":[-1E+3],"c":["AA=="]}}'
-  await assertImports(lines({ Item }), { p1 }, '- --key-field id')
+  await assertImports(lines({ Item }), { p1 }, '- --ttl none --key-field id')
   await assertImports(
     JSON.stringify({ Items: [Item], Count: 1, ConsumedCapacity: null }, null, 4),
     { p1 },
-    '- --key-field id',
+    '- --ttl none --key-field id',
   )
   await assertImports('{"Items":[],"Count":0}', {})
 
   let deep: object = { S: 'x' }
   for (let level = 0; level < 32; level++) deep = { L: [deep] }
   const mixed = [{ Item: { id: { N: '1' }, deep } }, { Item: { id: { N: '2' }, n: { N: '1,"a":2' } } }, { id: 3 }]
-  const { code, stored, errors } = await run(lines(...mixed), '- --key-field id')
+  const { code, stored, errors } = await run(lines(...mixed), '- --ttl none --key-field id')
   assert.deepEqual([code, Object.keys(stored)], [1, ['1']])
   assert.match(errors, /line 2: is not an item of DynamoDB\nline 3: is not an item/)
 })
 
 test('import guesses no key of DynamoDB, and stops if the sort key is missing', async () => {
-  await assertImports('{"Item":{"id":{"S":"p1"}}}', { p1: '{"id":"p1"}' })
+  await assertImports('{"Item":{"id":{"S":"p1"}}}', { p1: '{"id":"p1"}' }, '- --ttl none')
   const items = [
     ['a', 'b}c'],
     ['a', 'd'],
@@ -81,11 +45,11 @@ test('import guesses no key of DynamoDB, and stops if the sort key is missing', 
   const unnamed = await run(lines(...items))
   assert.deepEqual([unnamed.code, unnamed.stored], [2, {}])
   assert.match(unnamed.errors, /has 'pk', 'sk'; .*--key-field PARTITION_KEY,SORT_KEY/)
-  const partial = await run(lines(...items), '- --key-field pk')
+  const partial = await run(lines(...items), '- --ttl none --key-field pk')
   assert.equal(partial.code, 2)
   assert.match(partial.errors, /Two items have the key 'a'/)
   assert.doesNotMatch(unnamed.errors + partial.errors, /--skip/)
-  assert.deepEqual(Object.keys((await run(lines(...items), '- --key-field pk,sk')).stored), [
+  assert.deepEqual(Object.keys((await run(lines(...items), '- --ttl none --key-field pk,sk')).stored), [
     '{a}b}c',
     '{a}d',
     '{a%7Db}c',
@@ -138,7 +102,7 @@ test('import reads a response of etcd, and fails if keys are missing from it', a
     assert.match(errors, /1 failed/)
   }
   const page = { Items: [{ id: { S: 'a' } }], Count: 1, LastEvaluatedKey: { id: { S: 'a' } } }
-  assert.match((await run(JSON.stringify(page))).errors, /only a part of the keys/)
+  assert.match((await run(JSON.stringify(page), '- --ttl none')).errors, /only a part of the keys/)
 })
 
 test('import unpacks gzip, also several files in a row, and reports damage', async () => {
@@ -148,11 +112,11 @@ test('import unpacks gzip, also several files in a row, and reports damage', asy
   const file = join(folder, 'items')
   writeFileSync(file, Buffer.concat(parts))
   const expected = { a: '{"id":"a"}', b: '{"id":"b"}' }
-  await assertImports('', expected, file)
-  await assertImports(Buffer.concat(parts), expected)
+  await assertImports('', expected, `${file} --ttl none`)
+  await assertImports(Buffer.concat(parts), expected, '- --ttl none')
   const records = Array.from({ length: 500 }, (_, index) => ({ key: `k${index}`, value: 'v' }))
   for (const packed of [parts[0]!, gzipSync(lines(...records))]) {
-    const { code, errors } = await run(packed.subarray(0, -4))
+    const { code, errors } = await run(packed.subarray(0, -4), '- --ttl none')
     assert.equal(code, 2)
     assert.match(errors, /gzip data is damaged or cut short/)
   }
@@ -174,15 +138,17 @@ test('import names a file that it cannot read, says what works, and stores nothi
     ['{"header":{"cluster_id":1,"revision":1}}\n', /without keys.*--prefix/],
     [gzipSync(tar('meta.json')), /snapshot of Consul.*consul kv export/],
     [tar('all.ndjson'), /tar archive/],
-    ['{"version":"2020-06-30","exportArn":"arn"}', /manifest.*data\/\*\.json\.gz/],
+    ['{"version":"2020-06-30","exportArn":"arn"}', /manifest.*Import its directory/],
     ['{"itemCount":8,"dataFileS3Key":"data/a.json.gz"}', /manifest/],
     ['{"Metadata":{"WriteTimestampMicros":{"N":"1"}},"Keys":{}}', /incremental.*full export/],
     ['$ion_1_0 {Item:{id:"a"}}', /Amazon Ion/],
     [zstdCompressSync(record), /zstd -dc FILE \| sunwise import -/],
-    [Buffer.from(`\ufeff${record}`, 'utf16le'), /UTF-16/],
+    [Buffer.from(record, 'utf16le'), /UTF-16 without a byte order mark.*--encoding utf-16le/],
+    [bytes(lines({ key: 'a', value: 'Zo\xeb' })), /not text in UTF-8.*--encoding windows-1252/],
+    [bytes('PK\x03\x04\x14\0[Content_Types].xml'), /spreadsheet.*CSV/],
+    ['', /standard input: it is empty/],
+    [gzipSync(''), /it is empty/],
     [bytes('\x89PNG\r\n\x1a\n\0'), /binary data/],
-    ['id,name\n1,Ada\n', /CSV/],
-    ['{\n  "key": "a",\n  "value": "b"\n}\n', /jq -c/],
     ['', /is a directory/, folder],
   ]
   for (const [input, message, source] of cases) {
@@ -199,10 +165,9 @@ test('import says what --key-field would store, and does not advise it for a key
   const refused = await run(pairs)
   assert.deepEqual([refused.code, refused.stored], [1, {}])
   assert.match(refused.errors, /"expiration_ttl".*"ttl":"3600s".*"expiresAtMs"/)
-  assert.doesNotMatch(refused.errors, /--key-field/)
+  assert.doesNotMatch(refused.errors, /--key/)
   assert.match((await run(lines({ key: 'a', value: 'dg==', base64: true }))).errors, /"base64".*"value64"/)
-  for (const input of [lines({ id: 'a', name: 'b' }), 'id,name\na,b\n'])
-    assert.match((await run(input)).errors, /--key-field NAME.* whole record as the value.* no field sets an expiry/)
+  assert.match((await run(lines({ id: 'a' }, { id: 'b' }))).errors, /--key '<NAME>'.* whole record as the value/)
 
   const whole = await assertImports(pairs, { w1: pairs.slice(1, -1) }, '- --key-field key')
   assert.match(whole, /warning: .*field such as 'expiration_ttl' .* sets no expiry: 1/)
@@ -218,7 +183,7 @@ test('import counts the records with a repeated key, also across a resumption', 
   assert.deepEqual([resumed.code, JSON.parse(resumed.output).repeated], [1, 2])
   await assertLoses(lines({ key: 'a', value: '1' }, { key64: 'YQ', value: '2' }), { a: '2' })
   const apart = ['a', 'b', 'a'].map((id) => ({ Item: { id: { S: id } } }))
-  await assertLoses(lines(...apart), { a: '{"id":"a"}', b: '{"id":"b"}' })
+  await assertLoses(lines(...apart), { a: '{"id":"a"}', b: '{"id":"b"}' }, '- --ttl none')
 })
 
 test('import takes the key from a nested field, and suggests that', async () => {
@@ -235,11 +200,103 @@ test('import takes the key from a nested field, and suggests that', async () => 
   assert.doesNotMatch((await run('{"id":{"\\u001b[2J":1}}', '- --key-field id')).errors, /nested/)
 })
 
-test('import fails if the items of DynamoDB lose their expiry', async () => {
-  const item = (expiresAt: object) => lines({ Item: { id: { S: 'a' }, expiresAt } })
-  const errors = await assertLoses(item({ N: '17' }), { a: '{"id":"a","expiresAt":17}' }, '- --key-field id')
-  assert.match(errors, /1 without their expiry of DynamoDB/)
-  await assertImports(item({ S: 'May' }), { a: '{"id":"a","expiresAt":"May"}' }, '- --key-field id')
+test('import reads JSON as people, jq and other commands write it', async () => {
+  const records = [
+    { key: 'a', value: 'Zoë' },
+    { key: 'b', value: { n: [1] } },
+  ]
+  const expected = { a: Buffer.from('Zoë').toString('latin1'), b: '{"n":[1]}' }
+  const text = lines(...records)
+  const [first, second] = records.map((record) => `\ufeff${lines(record)}`)
+  for (const input of [
+    first! + second,
+    text.replaceAll('\n', '\r'),
+    text.replaceAll('\n', ',\n'),
+    text.replaceAll('","', '",\n "'),
+    Buffer.from(first! + second, 'utf16le'),
+    Buffer.from(first! + second, 'utf16le').swap16(),
+    lines(...records.map((record) => ({ ...record, contentType: null, modifiedAtMs: 1, etag: 'e', siblings: 1 }))),
+    '{"a":"Zoë","b":{"n":[1]}}',
+    '{\n  "a": "Zoë",\n  "b": {"n":[1]}\n}\n',
+  ])
+    await assertImports(input, expected)
+  await assertImports(Buffer.from(text, 'latin1'), expected, '- --encoding windows-1252')
+  await assertImports(Buffer.from(text, 'utf16le'), expected, '- --encoding utf-16le')
+  const ofJq = ['a', 'b'].map((key) => `${JSON.stringify({ key, value: key }, null, 2)}\n`).join('')
+  await assertImports(ofJq, { a: 'a', b: 'b' })
+  await assertImports('{"key":12345678901234567890,"value":"v"}', { '12345678901234567890': 'v' })
+  await assertImports('\n', {})
+  await assertLoses(lines({ key: 'a', value: 'v', siblings: 2 }), { a: 'v' })
+})
+
+test('import takes neither records nor a failed export for a map of keys to values', async () => {
+  for (const [input, message] of [
+    [lines({ id: '1' }, { id: '2' }), /unknown field "id"/],
+    [lines({ Key: 'a', Value: 'b' }), /unknown field "Key"/],
+    [lines({ problem: { code: 'UNAVAILABLE' } }), /the export has failed/],
+  ] as const) {
+    const { code, stored, errors } = await run(input, '- --allow-loss')
+    assert.deepEqual([code, stored], [1, {}])
+    assert.match(errors, message)
+  }
+})
+
+test('import converts the records of another store without their envelope, or says that a flag is wrong', async () => {
+  const items = lines({ id: { S: 'a' }, n: { N: '1' } })
+  await assertImports(items, { a: '{"id":"a","n":1}' }, '- --key-field id --ttl none')
+  const pair = { key: base64('a'), mod_revision: 2, value: base64('on') }
+  for (const input of [
+    lines(pair),
+    lines({ header: {}, kvs: [pair] }),
+    lines([{ key: 'a', flags: 0, value: 'b24=' }]),
+  ]) {
+    await assertImports(input, { a: 'on' })
+    await assertImports(input, { a: 'on' }, '- --key-field key')
+    const { code, stored, errors } = await run(input, '- --key x:<key>')
+    assert.deepEqual([code, stored], [2, {}])
+    assert.match(errors, /keys and values of (etcd|Consul).*Leave out --key/)
+  }
+})
+
+test('import refuses the keys of etcd without their values, unless it allows the loss', async () => {
+  const pair = { key: base64('a'), mod_revision: 2 }
+  for (const input of [lines(pair), lines({ header: {}, kvs: [pair] })]) {
+    const { code, stored, errors } = await run(input)
+    assert.deepEqual([code, stored], [2, {}])
+    assert.match(errors, /--keys-only/)
+    await assertImports(input, { a: '' }, '- --allow-loss')
+  }
+})
+
+test('import checks the directory of a DynamoDB export against its manifests', async (t) => {
+  const files = { a: ['1', '2'], b: [], c: ['3'] }
+  const importOf = async (damage: (path: (name: string) => string) => void) => {
+    const root = temporaryDirectory(t)
+    const path = (name: string): string => join(root, name)
+    mkdirSync(path('data'))
+    const entries = Object.entries(files).map(([name, ids]) => {
+      writeFileSync(path(`data/${name}.json.gz`), gzipSync(lines(...ids.map((S) => ({ Item: { id: { S } } })))))
+      return { itemCount: ids.length, dataFileS3Key: `AWSDynamoDB/0169/data/${name}.json.gz` }
+    })
+    writeFileSync(path('manifest-files.json'), lines(...entries))
+    writeFileSync(path('manifest-summary.json'), lines({ itemCount: 3, outputFormat: 'DYNAMODB_JSON' }))
+    damage(path)
+    return await run('', `${root} --ttl none --allow-loss`)
+  }
+  const whole = await importOf(() => {})
+  assert.deepEqual([whole.code, Object.keys(whole.stored)], [0, ['1', '2', '3']])
+  const damages: [Parameters<typeof importOf>[0], RegExp][] = [
+    [(path) => rmSync(path('data/c.json.gz')), /lacks the file .*c\.json\.gz/],
+    [(path) => rmSync(path('manifest-summary.json')), /lacks manifest-summary/],
+    [(path) => writeFileSync(path('data/c.json.gz'), ''), /has 0 items, but its manifest says 1/],
+    [(path) => writeFileSync(path('manifest-files.json'), ''), /lists 0 items, but the export had 3/],
+    [(path) => writeFileSync(path('manifest-summary.json'), '{"exportType":"INCREMENTAL_EXPORT"}'), /full export/],
+  ]
+  for (const [damage, message] of damages) {
+    const { code, errors } = await importOf(damage)
+    assert.equal(code, 2)
+    assert.match(errors, message)
+  }
 })
 
 test('import refuses a record of another store whose conversion would drop a field', async () => {
@@ -251,7 +308,7 @@ test('import refuses a record of another store whose conversion would drop a fie
     ['{"header":{},"kvs":[{"key":"YQ==","value":"","value":"YQ=="}]}', /two fields with the same name/],
     ['{"header":{},"kvs":[{"key":"YQ==","text":"on"}]}', /field "text"/],
   ] as const) {
-    const { code, errors } = await run(input, '- --allow-loss')
+    const { code, errors } = await run(input, '- --allow-loss --ttl none')
     assert.equal(code, 1, input)
     assert.match(errors, message)
   }

@@ -5,7 +5,7 @@ import { SeenKeys } from '../../../src/cli/data/seen-keys.ts'
 
 test('A full table of keys still finds its own, and reports the others as unchecked', () => {
   // The table has 2,048 slots, of which it fills 1,536.
-  const losses = new ImportLosses({ importerOptions: {}, hasKeyField: true }, new SeenKeys(16 * 1024))
+  const losses = new ImportLosses({ importerOptions: {}, mayRepeatKeys: true }, new SeenKeys(16 * 1024))
   const ofExport = new ImportLosses({ importerOptions: {} }, new SeenKeys(16 * 1024))
   for (let index = 0; index < 4000; index++) {
     const key = Buffer.from(`key ${index % 2000}`)

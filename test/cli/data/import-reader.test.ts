@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ImportReader, type Piece } from '../../../src/cli/data/import-reader.ts'
+import { formOf, ImportReader, type Piece } from '../../../src/cli/data/import-reader.ts'
 import { fc } from '../../support/property.ts'
 
 /** Returns all pieces of `input`, which is fed in chunks that end at `cuts`. */
 function split(input: string | Uint8Array, cuts: readonly number[] = [], recordBytesMax?: number): Piece[] {
   const bytes = Buffer.from(input)
-  const reader = new ImportReader(recordBytesMax)
+  const reader = new ImportReader(formOf(bytes.toString()), recordBytesMax)
   const pieces: Piece[] = []
   let start = 0
   for (const cut of [...cuts.map((each) => each % (bytes.length + 1)).sort((a, b) => a - b), bytes.length]) {
@@ -28,13 +28,12 @@ test('ImportReader splits lines and skips empty ones', () => {
       [2, 'line 4'],
     ],
   )
-  for (const empty of ['', '\n\n', '  ', '\ufeff', '[]', ' [ ] '])
-    assert.deepEqual(split(empty), [], JSON.stringify(empty))
+  for (const empty of ['', '\n\n', '  ', '[]', ' [ ] ']) assert.deepEqual(split(empty), [], JSON.stringify(empty))
 })
 
 test('ImportReader returns the elements of a JSON array unchanged', () => {
   const elements = ['{"a":[1,{"b":"]}"}]}', '[1, 2]', '"x,]\\"\\\\"', '-1.5e3', 'null', '{ "c" : "\\u005d" }']
-  assert.deepEqual(texts(split(`\ufeff [${elements.join(' ,\n ')}]\n`)), elements)
+  assert.deepEqual(texts(split(` [${elements.join(' ,\n ')}]\n`)), elements)
 })
 
 test('ImportReader returns the same records however the input is split into chunks', () => {
@@ -84,7 +83,7 @@ test('ImportReader skips a record that is too long and reads on', () => {
 
 test('ImportReader does not buffer a record beyond its limit', () => {
   for (const opening of ['{"a":"', '[{"a":"']) {
-    const reader = new ImportReader(1_000)
+    const reader = new ImportReader(formOf(opening), 1_000)
     reader.push(Buffer.from(opening))
     for (let chunk = 0; chunk < 100; chunk++) {
       assert.deepEqual(reader.push(Buffer.alloc(400, 'x')), [])
@@ -99,14 +98,14 @@ test('ImportReader stops at the first syntax error between array elements', () =
     ['[{"a":1', ['! the JSON array is not closed: the input may have been cut short']],
     ['[', ['! the JSON array is not closed: the input may have been cut short']],
     ['[{"a":1},', ['{"a":1}', '! the JSON array is not closed: the input may have been cut short']],
-    ['[{"a":1},]', ['{"a":1}', '! an element of the JSON array is missing']],
-    ['[,{"a":1}]', ['! an element of the JSON array is missing']],
+    ['[{"a":1},]', ['{"a":1}', '! a JSON value is missing, or a bracket has no opening one']],
+    ['[,{"a":1}]', ['! a JSON value is missing, or a bracket has no opening one']],
     ['[{"a":1}{"b":2}]', ['{"a":1}', '! a comma is missing between two elements of the JSON array']],
     ['[{"a":1}] x', ['{"a":1}', '! unexpected text after the JSON array']],
     ['[1}', ['1', '! a comma is missing between two elements of the JSON array']],
   ]
   for (const [input, expected] of faults) assert.deepEqual(texts(split(input)), expected, input)
-  const reader = new ImportReader()
+  const reader = new ImportReader('array')
   reader.push(Buffer.from('[}'))
   assert.equal(reader.splitter.isStopped, true)
   assert.deepEqual([...reader.push(Buffer.from('{"a":1}]')), ...reader.end()], [])

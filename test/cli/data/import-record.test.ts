@@ -3,13 +3,16 @@ import { test } from 'node:test'
 import { ImportFormat } from '../../../src/cli/data/import-formats.ts'
 import { ImportReader } from '../../../src/cli/data/import-reader.ts'
 import { decodeBase64, exportLine, parseImportRecord, sourceOfMember } from '../../../src/cli/data/import-record.ts'
+import { KeyTemplate } from '../../../src/cli/data/key-template.ts'
 import { fc } from '../../support/property.ts'
 
 const nowMs = 1_790_000_000_000
 const parse = (text: string, keyField?: string) =>
   keyField === undefined
     ? parseImportRecord(Buffer.from(text), nowMs)
-    : new ImportFormat('', [keyField]).parse(Buffer.from(text))
+    : new ImportFormat({ key: KeyTemplate.ofFields([keyField]), ttlMs: undefined, ttlField: undefined }).parse(
+        Buffer.from(text),
+      )
 
 function parseRecord(
   text: string,
@@ -37,7 +40,7 @@ test('exportLine() output parses back to the same record, for any bytes (slow)',
   fc.assert(
     fc.property(fc.array(stored, { maxLength: 5 }), (all) => {
       const lines = all.map(({ key, ...value }) => exportLine(key, [value]))
-      const reader = new ImportReader()
+      const reader = new ImportReader('lines')
       const pieces = [...reader.push(Buffer.from(lines.join(''))), ...reader.end()]
       assert.equal(pieces.length, all.length)
       for (const [index, { key, value, contentType, expiresAtMs }] of all.entries()) {
@@ -151,7 +154,7 @@ test('parseImportRecord() refuses hostile lines and says why', () => {
     ['{"value":[1],"value":[2],"key":"a"}', /two fields with the same name/],
     ['{"key":"a","k\\u0065y":"b","value":{"a":1,"a":2}}', /two fields with the same name/],
     ['{"key":"a","value":"b","siblings":[{"value":"c","value":"d"}]}', /two fields with the same name/],
-    ['{"key":1,"value":"b"}', /key is not text/],
+    ['{"key":true,"value":"b"}', /neither text nor a number/],
     ['{"key":"","value":"b"}', /0 bytes/],
     [`{"key":"${'k'.repeat(2049)}","value":"b"}`, /2049 bytes/],
     ['{"key":"\\ud800","value":"b"}', /surrogate/],
@@ -172,7 +175,7 @@ test('parseImportRecord() refuses hostile lines and says why', () => {
     ['{"key":"a","value":"b","expiresAtMs":"tomorrow"}', /expiresAtMs/],
     ['{"key":"a","value":"b","contentType":"a\\r\\nb: c"}', /contentType/],
     ['{"key":"a","value":"b","contentType":7}', /contentType/],
-    ['{"key":"a","value":"b","siblings":2}', /not a list/],
+    ['{"key":"a","value":"b","siblings":"c"}', /not a list/],
     ['{"key":"a","value":"b","siblings":[null]}', /a sibling may have only/],
     ['{"key":"a","value":"b","siblings":[{"key":"c","value":"d"}]}', /a sibling may have only/],
     ['{"key":"a","value":"b","siblings":[{"value":{}}]}', /not text/],

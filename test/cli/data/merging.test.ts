@@ -86,7 +86,7 @@ test('An import or a restore brings back counters, sets and maps, and a repeat d
 
   const exported = await outputOf('export - --bucket original')
   for (const total of [6, 6]) {
-    await outputOf('import - --bucket copy', exported)
+    await outputOf('import - --bucket copy --overwrite', exported)
     assert.deepEqual(await contentOf('copy'), expected)
     assert.equal((await copy.increment('likes')).total, total)
   }

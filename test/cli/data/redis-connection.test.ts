@@ -48,7 +48,9 @@ async function startFake(t: TestContext, replies: Readonly<Record<string, string
 }
 
 const importFrom = (host: string, port: number, flags = '') =>
-  sunwise(`import redis://:sesame@${host}:${port} --endpoint http://127.0.0.1:${store.address.port}${flags}`)
+  sunwise(
+    `import redis://:sesame@${host}:${port} --overwrite --endpoint http://127.0.0.1:${store.address.port}${flags}`,
+  )
 
 test('import prints no control character and no stack trace, whatever Redis replies (slow)', async (t) => {
   const hostile = [

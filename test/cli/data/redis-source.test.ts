@@ -39,7 +39,9 @@ function startSunwise(t: TestContext): Promise<ServerProcess> {
 
 async function runImport(...words: string[]) {
   const terminal = new FakeTerminal()
-  const code = await runCommandLine(['import', ...words], terminal, { startServer: () => assert.fail('No server') })
+  const code = await runCommandLine(['import', '--overwrite', ...words], terminal, {
+    startServer: () => assert.fail('No server'),
+  })
   const printed = terminal.output + terminal.errorText
   for (const secret of [password, encodeURIComponent(password), 'wrong-secret'])
     assert.ok(!printed.includes(secret), printed)
@@ -185,7 +187,7 @@ test('import checks the certificate of rediss://, and takes REDISCLI_AUTH (night
   const words = [`rediss://localhost:${port}`, '--endpoint', server.ready.http]
   assert.match((await runImport(...words)).errors, /Cannot read from Redis .*certificate/)
   const env = { NODE_EXTRA_CA_CERTS: authority, REDISCLI_AUTH: password }
-  await using trusting = new TestProcess([process.execPath, program, 'import', ...words], { env })
+  await using trusting = new TestProcess([process.execPath, program, 'import', '--overwrite', ...words], { env })
   assert.match((await trusting.end()).stderr, /^1 record stored;/)
 })
 
@@ -195,5 +197,5 @@ test('import refuses an invalid URL without showing it', async () => {
     assert.equal(code, 2)
     assert.match(errors, /write it as redis:\/\/\[USER:PASSWORD@\]HOST/)
   }
-  assert.match((await runImport('redis://host', '--skip', '1')).errors, /--skip and --key-field are for files/)
+  assert.match((await runImport('redis://host', '--skip', '1')).errors, /--skip is for files/)
 })

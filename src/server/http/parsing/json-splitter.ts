@@ -4,14 +4,14 @@
  *
  *     [ {...} , {...} ]          array
  *     {...} \n {...} \n          lines; blank lines are skipped
+ *     {...} {...}                values; each may span lines
  *     {...}                      document: the whole text is one element
  *
  * Between chunks it keeps at most one element of `bytesMax`. Its time is linear in the input.
  */
 import { ByteAccumulator } from './byte-accumulator.ts'
 
-/** `detect` skips a byte order mark. The text is an array if it begins with `[`, otherwise lines. */
-export type JsonForm = 'array' | 'lines' | 'document' | 'detect'
+export type JsonForm = 'array' | 'lines' | 'values' | 'document'
 
 /** Limits of one element. */
 export type JsonLimits = {
@@ -53,7 +53,6 @@ const openBracket = 0x5b
 const closeBracket = 0x5d
 const openBrace = 0x7b
 const closeBrace = 0x7d
-const byteOrderMark = [0xef, 0xbb, 0xbf]
 
 const isSpace = (byte: number): boolean => byte === 0x20 || byte === newline || byte === 0x0d || byte === 0x09
 const isDelimiter = (byte: number): boolean => byte === comma || byte === closeBracket || byte === closeBrace
@@ -62,9 +61,8 @@ const isDelimiter = (byte: number): boolean => byte === comma || byte === closeB
 export class JsonSplitter {
   readonly #limits: JsonLimits
   readonly #sink: JsonSink
-  #form: JsonForm
+  readonly #form: JsonForm
   #state: State
-  #byteOrderBytes = 0
   #line = 1
   /**
    * The bytes of the current element from earlier chunks. Beyond `bytesMax` they are no longer
@@ -83,7 +81,7 @@ export class JsonSplitter {
     this.#form = form
     this.#limits = limits
     this.#sink = sink
-    this.#state = form === 'array' || form === 'detect' ? 'start' : 'beforeElement'
+    this.#state = form === 'array' ? 'start' : 'beforeElement'
   }
 
   /** The number of the current line, from 1. Undefined unless the text consists of lines. */
@@ -122,12 +120,10 @@ export class JsonSplitter {
 
   /** Handles a byte between elements. Returns false if the next state must read it again. */
   #readBetween(byte: number): boolean {
-    if (this.#form === 'detect' && byte === byteOrderMark[this.#byteOrderBytes]) this.#byteOrderBytes++
-    else if (isSpace(byte)) this.#line += byte === newline ? 1 : 0
-    else {
-      if (this.#form === 'detect') this.#form = byte === openBracket ? 'array' : 'lines'
-      return this.#form === 'array' ? this.#readInArray(byte) : this.#beginElement()
-    }
+    if (isSpace(byte)) this.#line += byte === newline ? 1 : 0
+    else if (this.#form === 'array') return this.#readInArray(byte)
+    else if (this.#form !== 'values' || !isDelimiter(byte)) return this.#beginElement()
+    else if (byte !== comma) this.#stop('missingElement')
     return true
   }
 
@@ -160,7 +156,7 @@ export class JsonSplitter {
   /** Reads to the end of the element or of the chunk, and returns that position. */
   // biome-ignore lint/complexity/noExcessiveCognitiveComplexity: split into methods, a batch took 13 to 37 % longer
   #readElement(chunk: Buffer, from: number): number {
-    const isArray = this.#form === 'array'
+    const endsItself = this.#form === 'array' || this.#form === 'values'
     const lineEnd = this.#form === 'lines' ? chunk.indexOf(newline, from) : -1
     const end = lineEnd === -1 ? chunk.length : lineEnd
     for (let at = from; at < end; at++) {
@@ -170,12 +166,12 @@ export class JsonSplitter {
         while (at < end && chunk[at] !== quote && chunk[at] !== backslash) at++
         if (at === end) break
         if (chunk[at] === backslash) this.#isEscaped = true
-        else if (isArray && this.#depth === 0) return this.#endElement(chunk, from, at + 1)
+        else if (endsItself && this.#depth === 0) return this.#endElement(chunk, from, at + 1)
         else this.#isInString = false
       } else {
         const byte = chunk[at]!
         // A number, `true`, `false` or `null` has no last byte that marks its end.
-        if (isArray && this.#depth === 0 && (isDelimiter(byte) || isSpace(byte))) {
+        if (endsItself && this.#depth === 0 && (isDelimiter(byte) || isSpace(byte))) {
           return this.#endElement(chunk, from, at)
         }
         if (byte === quote) this.#isInString = true
@@ -185,7 +181,7 @@ export class JsonSplitter {
         } else if (byte === openBrace || byte === openBracket) {
           if (++this.#depth > this.#limits.depthMax) return this.#stop('tooDeep')
         } else if (byte === closeBrace || byte === closeBracket) {
-          if (--this.#depth === 0 && isArray) return this.#endElement(chunk, from, at + 1)
+          if (--this.#depth === 0 && endsItself) return this.#endElement(chunk, from, at + 1)
         }
       }
     }

@@ -30,8 +30,8 @@ test('JsonSplitter finds the same elements and faults, wherever the chunks end',
     ['array', '[[1,2,3,4,5]]', ['tooManyMembers']],
     ['lines', '"0123456789abcdef"\n\n{} \n"[[[\n1', ['tooLong', '{}', '"[[[', '1']],
     ['document', ' [1,\n2] ', ['[1,\n2]']],
-    ['detect', '\ufeff [1]', ['1']],
-    ['detect', '{}\n[1]', ['{}', '[1]']],
+    ['values', '{\n}[1],\n"a" 1', ['{\n}', '[1]', '"a"', '1']],
+    ['values', '{}}{}', ['{}', 'missingElement']],
   ] as const)
     for (const chunkBytes of [1, 2, 3, 100]) assert.deepEqual(split(form, text, chunkBytes), expected, text)
 })
