@@ -1,10 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { putU32, u32At } from '../../../src/base/bytes.ts'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import type { ClusterStatus } from '../../../src/cluster/status.ts'
-import { Limits, RedisLimits } from '../../../src/config.ts'
-import type { Callback, ListRequestOptions } from '../../../src/model/requests.ts'
+import { RedisLimits } from '../../../src/config.ts'
+import type { Callback } from '../../../src/model/requests.ts'
 import { Caller } from '../../../src/server/auth/caller.ts'
 import type { RedisClient } from '../../../src/server/redis/client.ts'
 import { countKeys } from '../../../src/server/redis/commands/scan.ts'
@@ -46,45 +45,4 @@ test('DBSIZE stops listing at its limit, and returns the estimate unless it has 
   assert.equal(await countWith(4, 1e9), 4 * pageKeys)
   assert.equal(await countWith(1000, 1e9), 1e9)
   assert.equal(await countWith(1000, 0), 5 * pageKeys)
-})
-
-/** Runs DBSIZE on a database with `keysIn(partition)` keys in each partition. */
-async function countIn(keysIn: (partition: number) => number, estimate: number) {
-  let listed = 0
-  const list = async (_user: string, _bucket: unknown, { start, limit }: ListRequestOptions) => {
-    let partition = start?.partition ?? 0
-    let at = start?.after === undefined ? 0 : u32At(start.after, 0)
-    let length = 0
-    for (; partition < Limits.partitions; partition++, at = 0) {
-      const taken = Math.min(limit - length, keysIn(partition) - at)
-      length += taken
-      at += taken
-      if (at < keysIn(partition)) break
-    }
-    listed += length
-    const cursor = Uint8Array.of(3, 1, partition, partition >>> 8, ...new Uint8Array(12))
-    putU32(cursor, 4, at)
-    return { keys: { length }, cursor: partition < Limits.partitions ? cursor : undefined }
-  }
-  const services = { list, buckets: { find: (name: string) => ({ name }), redisBucket: 'strong' } }
-  const server = { services, keyEstimates: { current: async () => statusWith(estimate).buckets } }
-  const client = { server, database: 0, signal: {}, caller: Caller.anonymous, recorded: {} }
-  return { count: await countKeys(client as unknown as RedisClient), listed }
-}
-
-test('DBSIZE lists only samples of a database that is far beyond its limit', async () => {
-  for (const keysPerPartition of [200, 100_000]) {
-    const keys = keysPerPartition * Limits.partitions
-    const { count, listed } = await countIn(() => keysPerPartition, keys)
-    assert.equal(count, keys)
-    assert.ok(listed < RedisLimits.countedKeysMax / 50, `${listed}`)
-  }
-})
-
-test('DBSIZE stays exact if only the estimate or only the samples suggest a large database', async () => {
-  const outdated = 1e9
-  assert.equal((await countIn(() => 0, outdated)).count, 0)
-  assert.equal((await countIn(() => 97, outdated)).count, 97 * Limits.partitions)
-  assert.equal((await countIn((partition) => (partition < 400 ? 200 : 0), outdated)).count, 80_000)
-  assert.equal((await countIn((partition) => (partition % 64 === 0 ? 500 : 0), 8100)).count, 8000)
 })

@@ -47,7 +47,7 @@ export async function* pagesOf(
   database: number,
   role: Role,
   first: ListRequestOptions,
-): AsyncGenerator<Page, undefined> {
+): AsyncGenerator<Page> {
   const bucket = findBucket(client, database)
   if (bucket === undefined) return
   client.recorded.list ??= { prefix: first.prefix, skippedKeys: 0 }
@@ -65,50 +65,22 @@ export async function* pagesOf(
   }
 }
 
-/** A database is clearly beyond `RedisLimits.countedKeysMax` if it seems to have this many keys. */
-const largeKeys = 1.25 * RedisLimits.countedKeysMax
-/** A partition's share of those keys. */
-const sampleKeys = Math.ceil(largeKeys / Limits.partitions)
-const sampledPartitions = 8
-
 /**
  * Counts the keys of the selected database by listing them. Tools poll DBSIZE, and would keep the
  * cluster listing a large database. So beyond `RedisLimits.countedKeysMax` keys, it returns an
- * estimate. It does so without counting that far, if both samples and the estimate show a much
- * larger database. Neither is enough: tags spread keys unevenly, and the estimate lags a FLUSHDB.
+ * estimate.
  */
 export async function countKeys(client: RedisClient): Promise<number> {
-  const estimateOf = async ({ bucket }: Page): Promise<number> =>
-    (await client.server.keyEstimates.current()).find(({ name }) => name === bucket.name)?.keys ?? 0
   let count = 0
-  for await (const page of samplePages(client, 0)) {
-    if (count === 0 && isFullSample(page, 0) && (await areOtherSamplesFull(client))) {
-      const estimate = await estimateOf(page)
-      if (estimate > largeKeys) return estimate
-    }
-    count += page.keys.length
+  const pages = pagesOf(client, client.database, 'read', { limit: pageKeys, values: false })
+  for await (const { bucket, keys, next } of pages) {
+    count += keys.length
+    if (count <= RedisLimits.countedKeysMax || next === undefined) continue
+    const sizes = await client.server.keyEstimates.current()
     // The estimate lags, and may be below the number of keys that were just counted.
-    if (count > RedisLimits.countedKeysMax && page.next !== undefined) return Math.max(count, await estimateOf(page))
+    return Math.max(count, sizes.find(({ name }) => name === bucket.name)?.keys ?? 0)
   }
   return count
-}
-
-/** Lists the keys from a partition on. The first page is the partition's sample. */
-function samplePages(client: RedisClient, partition: number): AsyncGenerator<Page, undefined> {
-  const options = { start: { partition, after: undefined }, limit: sampleKeys, values: false }
-  return pagesOf(client, client.database, 'read', options)
-}
-
-const isFullSample = ({ keys, next }: Page, partition: number): boolean =>
-  keys.length === sampleKeys && next?.partition === partition
-
-async function areOtherSamplesFull(client: RedisClient): Promise<boolean> {
-  const step = Limits.partitions / sampledPartitions
-  for (let partition = step; partition < Limits.partitions; partition += step) {
-    const { value: page } = await samplePages(client, partition).next()
-    if (page === undefined || !isFullSample(page, partition)) return false
-  }
-  return true
 }
 
 /** Returns bytes with which all matches of a pattern begin. */
