@@ -108,10 +108,21 @@ test('Pipelined requests of one key keep their order, in every spelling and acro
   expectCoverage(t, counts, { inFlightMax: 3, handedOver: requests / 10, fastPath: requests / 2 })
 })
 
+/** Pipelines all requests, and checks that exactly those of each group run together. */
+async function assertRunInGroups({ router, port }: Harness, groups: readonly string[][]): Promise<void> {
+  router.holding = true
+  await using socket = connect(port, '127.0.0.1').on('error', () => {})
+  socket.write(groups.flat().join(''))
+  for (const { length } of groups) {
+    await until('the next requests run', () => router.held.length >= length)
+    assert.equal(router.held.length, length)
+    for (const finish of router.held.splice(0)) finish()
+  }
+}
+
 test('Transactions that only read run together with other reads, but not with writes', async () => {
   await using harness = await Harness.start()
   harness.addStrongBucket()
-  const { router } = harness
   const snapshot = transaction('[{"op":"get","key":"{t}a"},{"op":"check","key":"{t}b","ifNoneMatch":"*"}]')
   const put = (key: string): string => withBody(`PUT /v1/kv/strong/${key}`, '1')
   const groups = [
@@ -123,14 +134,7 @@ test('Transactions that only read run together with other reads, but not with wr
     [transaction('[{"op":"get","key":"{t}a"},{"op":"delete","key":"{t}b"}]')],
     [snapshot, snapshot],
   ]
-  router.holding = true
-  await using socket = connect(harness.port, '127.0.0.1').on('error', () => {})
-  socket.write(groups.flat().join(''))
-  for (const { length } of groups) {
-    await until('the next requests run', () => router.held.length >= length)
-    assert.equal(router.held.length, length)
-    for (const finish of router.held.splice(0)) finish()
-  }
+  await assertRunInGroups(harness, groups)
 })
 
 test('Large responses to pipelined transactions arrive whole and in order, whichever is ready first', async () => {
@@ -153,7 +157,6 @@ test('Large responses to pipelined transactions arrive whole and in order, which
 test('Increments of one key run together, but not with its other requests or with a condition or an opposite bound', async () => {
   await using harness = await Harness.start()
   harness.addStrongBucket()
-  const { router } = harness
   const path = '/v1/kv/strong/k'
   const increment = head(`POST ${path}?increment=1`)
   const groups = [
@@ -167,14 +170,7 @@ test('Increments of one key run together, but not with its other requests or wit
     [increment],
     [head(`GET ${path}`)],
   ]
-  router.holding = true
-  await using socket = connect(harness.port, '127.0.0.1').on('error', () => {})
-  socket.write(groups.flat().join(''))
-  for (const { length } of groups) {
-    await until('the next requests run', () => router.held.length >= length)
-    assert.equal(router.held.length, length)
-    for (const finish of router.held.splice(0)) finish()
-  }
+  await assertRunInGroups(harness, groups)
 })
 
 test('Writes and edits of one key start together if the router keeps their order', async () => {
