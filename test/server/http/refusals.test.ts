@@ -1,6 +1,8 @@
 /** Requests that were too large, or were dropped after a close, are counted for the operator. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { setTimeout as delay } from 'node:timers/promises'
+import { pauseMsMin } from '../../../src/base/pause-monitor.ts'
 import { rowsContentType } from '../../../src/cluster/bulk/rows.ts'
 import { ConnectionLimits, Limits } from '../../../src/config.ts'
 import { until } from '../../support/wait.ts'
@@ -77,6 +79,8 @@ testEveryPath(
         .write(text)
       const served = await accepted
       await until('the first write starts', () => harness.router.writes === 1 && served.bytesRead >= text.length)
+      // A client that closes its side sooner cannot have timed out, so its requests may still run.
+      await delay(pauseMsMin)
       if (close === 'end') socket.end()
       else tcp.resetAndDestroy()
       await until('the server notices', () => served.destroyed || served.readableEnded)
