@@ -362,6 +362,7 @@ export function buildProgram(terminal: Terminal, machinery: Machinery, done: (co
     .option('--prefix <prefix>', 'only keys with this prefix')
     .option('--inventory <file>', 'also write an inventory of the keys, for a later --since')
     .option('--since <file>', 'only keys that have changed or were deleted since this inventory was written')
+    .option('--allow-empty', 'replace a file that has values although the bucket has no keys')
     .option('--allow-other-store', 'accept an inventory of another store, as after a restore into a new cluster')
     .option(...oneSite)
   addDev('doctor', 'check the machine and the data directory for common problems', async (context) => {

@@ -238,7 +238,7 @@ async function followPage(shell: Workstation): Promise<void> {
     ${installation.slice(installation.indexOf('helm install'))}`)
   await shell.settle(3)
   assert.notEqual((await shell.cluster()).clusterId, clusterId)
-  assert.equal(await shell.runAsAdmin('sunwise export -'), '')
+  assert.equal((await shell.runAsAdmin('sunwise export - --bucket default')).trim(), '')
 
   console.log('The backup job refuses the other store')
   await shell.enableBackups('inventories')

@@ -4,8 +4,9 @@ import type { HttpClient } from '../../client/http-client.ts'
 export async function bucketWithKeys(
   client: HttpClient,
   buckets: readonly { readonly name: string }[],
+  prefix?: string,
 ): Promise<string | undefined> {
-  for (const { name } of buckets)
-    if (!(await client.bucket(name).list({ values: false, limit: 1, r: 'quorum' }).next()).done) return name
+  const options = { values: false, limit: 1, r: 'quorum', ...(prefix === undefined ? {} : { prefix }) } as const
+  for (const { name } of buckets) if (!(await client.bucket(name).list(options).next()).done) return name
   return undefined
 }

@@ -17,6 +17,8 @@
  * the memory of the command grow with the keys. No table names the blocks of a bucket that was
  * deleted while it was read.
  *
+ * Version 1 differs only in its trailer, which has no `storeId`.
+ *
  * Raise the version for any change. inventory.test.ts has the golden vector.
  */
 import * as v from 'valibot'

@@ -3,7 +3,7 @@ import { statSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { SunwiseError } from '../../base/errors.ts'
 import { type CommandContext, textOption } from '../command-context.ts'
-import { InventoryReader, unusableInventory } from './inventory-reader.ts'
+import { InventoryReader, type InventoryReading, unusableInventory } from './inventory-reader.ts'
 import { InventoryWriter } from './inventory-writer.ts'
 import { partOf } from './part-file.ts'
 
@@ -28,7 +28,7 @@ function collide(a: string | undefined, b: string | undefined): boolean {
  *
  * @throws BAD_CONFIG, or the errors of `InventoryReader`
  */
-export function inventoriesOf(context: CommandContext, output?: string): Inventories {
+export function inventoriesOf(context: CommandContext, output?: string, reading?: InventoryReading): Inventories {
   const [since, inventory] = [textOption(context, 'since'), textOption(context, 'inventory')]
   if (since === '-' || inventory === '-')
     throw new SunwiseError('BAD_CONFIG', 'An inventory cannot pass through a pipe. Name a file instead of "-"')
@@ -41,7 +41,7 @@ export function inventoriesOf(context: CommandContext, output?: string): Invento
     throw new SunwiseError('BAD_CONFIG', `Cannot use "${output}" as the output and as an inventory. Name two files`)
   const { cleanup } = context
   return {
-    since: since === undefined ? undefined : cleanup.use(new InventoryReader(since)),
+    since: since === undefined ? undefined : cleanup.use(new InventoryReader(since, reading)),
     inventory: inventory === undefined ? undefined : cleanup.use(new InventoryWriter(inventory)),
   }
 }

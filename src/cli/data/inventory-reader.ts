@@ -52,6 +52,9 @@ export function unusableInventory(file: string, why: string, advice: string): Su
 
 const startAgain = 'Start again with a full backup or export'
 
+/** `mayLackStore` accepts version 1, which names no store. Its `storeId` is empty. */
+export type InventoryReading = { readonly mayLackStore?: boolean }
+
 export class InventoryReader {
   readonly file: string
   readonly trailer: InventoryTrailer
@@ -62,21 +65,21 @@ export class InventoryReader {
    *
    * @throws INVENTORY_UNUSABLE, or DIRECTORY_UNUSABLE if it is unreadable or has a newer format
    */
-  constructor(file: string) {
+  constructor(file: string, { mayLackStore = false }: InventoryReading = {}) {
     if (!existsReadable(file))
       throw unusableInventory(file, 'it does not exist', 'Name a file that --inventory has written, not a time')
     if (!statSync(file).isFile()) throw unusableInventory(file, 'it is not a regular file', 'Copy it into one')
     this.file = file
     this.#descriptor = openSync(file, 'r')
     try {
-      this.trailer = this.#verify()
+      this.trailer = this.#verify(mayLackStore ? 1 : inventoryVersion)
     } catch (error) {
       closeSync(this.#descriptor)
       throw error
     }
   }
 
-  #verify(): InventoryTrailer {
+  #verify(versionMin: number): InventoryTrailer {
     const { size } = fstatSync(this.#descriptor)
     if (size < inventoryMagic.length || !inventoryMagic.equals(this.#read(0, inventoryMagic.length)))
       throw unusableInventory(this.file, 'it is no inventory', 'Name a file that --inventory has written')
@@ -89,10 +92,11 @@ export class InventoryReader {
       checksum.update(this.#fill(chunk.subarray(0, checksumStart - start), start))
     if (!checksum.digest().equals(this.#read(checksumStart, InventoryBytes.checksum))) throw this.#damaged()
     const version = versionIn(this.#read(0, inventoryPreamble.length))
-    if (version < inventoryVersion) throw unusableInventory(this.file, 'it has an older format', startAgain)
+    if (version < versionMin) throw unusableInventory(this.file, 'it has an older format', startAgain)
     if (version > inventoryVersion) throw otherFormat(`the inventory "${this.file}"`, version, inventoryVersion)
     const trailerBytes = trailerBytesIn(this.#read(trailerEnd, InventoryBytes.trailerSize))
-    const trailer = tryParseJson(this.#read(trailerEnd - trailerBytes, trailerBytes).toString())
+    const stored = tryParseJson(this.#read(trailerEnd - trailerBytes, trailerBytes).toString())
+    const trailer = version === 1 ? { ...(stored as object), storeId: '' } : stored
     if (problemOf(inventoryTrailerShape, trailer) !== undefined) throw this.#damaged()
     return trailer as InventoryTrailer
   }

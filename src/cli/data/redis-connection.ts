@@ -27,10 +27,13 @@ export type RedisSourceServer = {
   readonly tlsName: string | undefined
 }
 
-const timeoutMs = 30_000
+/** Limits silence instead of a reply's time, because a slow link needs minutes for a pipeline of large values. */
+const silenceMsMax = 30_000
 /** Limits of one reply. A string of Redis has up to 512 MiB. */
 const replyLimits = { bytes: 1024 ** 3, items: 2 ** 20, depth: 8, lineBytes: 64 * 1024 }
 const reasonCharactersMax = 300
+/** The ACL rules that allow all commands of `replyShapes`. */
+const rights = '~* +@read +info +select +cluster|slots +cluster|nodes'
 
 const bytes = v.instance(Buffer)
 const text = v.pipe(bytes, v.maxLength(replyLimits.lineBytes), v.transform(String))
@@ -45,8 +48,9 @@ const replyShapes = {
   AUTH: text,
   SELECT: text,
   INFO: text,
-  /** `CLUSTER SLOTS`: the first slot, the last slot and the primary of each range. */
-  CLUSTER: v.array(v.tuple([integer, integer, address])),
+  'CLUSTER NODES': v.pipe(bytes, v.transform(String)),
+  /** The first slot, the last slot and the primary of each range. */
+  'CLUSTER SLOTS': v.array(v.tuple([integer, integer, address])),
   DBSIZE: integer,
   SCAN: page,
   SSCAN: page,
@@ -90,7 +94,7 @@ export class RedisConnection implements Disposable {
       const name = tlsName === undefined || isIP(tlsName) !== 0 ? {} : { servername: tlsName }
       socket = tlsName === undefined ? connect({ host, port }) : connectTls({ host, port, ...name })
       const redis = new RedisConnection(server, socket)
-      await redis.#within(once(socket, tlsName === undefined ? 'connect' : 'secureConnect'))
+      await unlessSilent(socket, once(socket, tlsName === undefined ? 'connect' : 'secureConnect'))
       if (username !== '') await redis.call('AUTH', username, password)
       else if (password !== '') await redis.call('AUTH', password)
       if (database !== 0) await redis.call('SELECT', database)
@@ -117,9 +121,9 @@ export class RedisConnection implements Disposable {
   }
 
   #request(name: Command, args: readonly Argument[]): Promise<unknown> {
-    this.#send([name, ...args].map((arg) => (Buffer.isBuffer(arg) ? arg : Buffer.from(String(arg)))))
+    this.#send([...name.split(' '), ...args].map((arg) => (Buffer.isBuffer(arg) ? arg : Buffer.from(String(arg)))))
     this.#lastReply = this.#lastReply.then(() => this.#replies.next())
-    return this.#within(this.#lastReply)
+    return this.#lastReply.catch((error) => Promise.reject(failureOf(this.#server, error)))
   }
 
   #checked<Name extends Command>(name: Name, reply: unknown): ReplyTo<Name> {
@@ -141,16 +145,15 @@ export class RedisConnection implements Disposable {
     for (const word of words) for (const part of [`$${word.length}\r\n`, word, '\r\n']) socket.write(part)
     process.nextTick(() => socket.uncork())
   }
+}
 
-  async #within<Result>(waited: Promise<Result>): Promise<Result> {
-    const timer = setTimeout(() => this.#socket.destroy(new Error(`no reply within ${timeoutMs} ms`)), timeoutMs)
-    try {
-      return await waited
-    } catch (error) {
-      throw failureOf(this.#server, error)
-    } finally {
-      clearTimeout(timer)
-    }
+/** Waits for the next event of a socket. Destroys the socket if that takes too long, which rejects `event`. */
+async function unlessSilent<Result>(socket: Socket, event: Promise<Result>): Promise<Result> {
+  const timer = setTimeout(() => socket.destroy(new Error(`it sent nothing for ${silenceMsMax} ms`)), silenceMsMax)
+  try {
+    return await event
+  } finally {
+    clearTimeout(timer)
   }
 }
 
@@ -160,7 +163,8 @@ function failureOf(server: RedisSourceServer, error: unknown): SunwiseError {
   const { message, code } = error as NodeJS.ErrnoException
   const masked = server.password ? message.replaceAll(server.password, '***') : message
   const reason = escapeLine(masked.slice(0, reasonCharactersMax)) || code
-  return new SunwiseError('SOURCE_FAILED', `Cannot read from Redis at ${formatAddress(server)}: ${reason}`)
+  const advice = message.startsWith('NOPERM') ? `. The user needs these rights: ${rights}` : ''
+  return new SunwiseError('SOURCE_FAILED', `Cannot read from Redis at ${formatAddress(server)}: ${reason}${advice}`)
 }
 
 /** Returns whether Redis has refused a command because its key has another type. */
@@ -174,12 +178,14 @@ const invalid = (): Error => new Error('its reply is not RESP2, or is too large'
 
 /** Parses RESP2. It takes bytes from the socket only while a caller waits for a reply. */
 class ReplyReader {
+  readonly #socket: Socket
   readonly #chunks: AsyncIterator<Buffer>
   #unread: Buffer = Buffer.alloc(0)
   #bytesLeft = 0
   #itemsLeft = 0
 
   constructor(socket: Socket) {
+    this.#socket = socket
     this.#chunks = socket[Symbol.asyncIterator]()
   }
 
@@ -227,7 +233,7 @@ class ReplyReader {
   async #fill(length: number): Promise<void> {
     const chunks = [this.#unread]
     for (let total = this.#unread.length; total < length; total += chunks.at(-1)!.length) {
-      const { done, value } = await this.#chunks.next()
+      const { done, value } = await unlessSilent(this.#socket, this.#chunks.next())
       if (done) throw new Error('it closed the connection')
       chunks.push(value)
     }

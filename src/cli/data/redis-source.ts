@@ -22,6 +22,7 @@ import { redisPortDefault } from '../settings.ts'
 import { jsonText, note } from '../terminal.ts'
 import { fileFlags, refuseFlags } from './import-options.ts'
 import type { ImportSource, SkipReason, SourceItem } from './import-source.ts'
+import { RedisCompleteness, type Slots } from './redis-completeness.ts'
 import { isWrongType, RedisConnection, type RedisSourceServer } from './redis-connection.ts'
 
 /** Keys or members that one scan asks for. */
@@ -62,11 +63,14 @@ function parseUrl(text: string, passwordDefault: string | undefined) {
  * allowed.
  * @throws SunwiseError `BAD_CONFIG` or `SOURCE_FAILED`
  */
-async function primariesOf(context: CommandContext, server: RedisSourceServer): Promise<RedisSourceServer[]> {
+async function primariesOf(
+  context: CommandContext,
+  server: RedisSourceServer,
+): Promise<{ servers: RedisSourceServer[]; slots?: Slots }> {
   using redis = await RedisConnection.open(server, 0)
   const info = await redis.call('INFO', 'cluster')
-  if (!info.includes('cluster_enabled:1')) return [server]
-  const slots = await redis.call('CLUSTER', 'SLOTS')
+  if (!info.includes('cluster_enabled:1')) return { servers: [server] }
+  const slots = await redis.call('CLUSTER SLOTS')
   const all = slots.map(([, , [host, port]]) => ({ ...server, host: host || server.host, port }))
   const hosts = new Set(all.map(({ host }) => host).filter((host) => host !== server.host))
   const allowed = textOption(context, 'clusterHosts')?.split(',') ?? []
@@ -77,7 +81,7 @@ async function primariesOf(context: CommandContext, server: RedisSourceServer): 
   }
   const primaries = new Map(all.map((each) => [formatAddress(each), each]))
   note(context.terminal, `reading the primaries of a Redis Cluster: ${[...primaries.keys()].join(', ')}`)
-  return [...primaries.values()]
+  return { servers: primaries.size === 0 ? [server] : [...primaries.values()], slots }
 }
 
 /** The arguments of the command that writes a value, or why it cannot be copied. */
@@ -209,7 +213,9 @@ async function takeInventory(servers: readonly RedisSourceServer[], database: nu
 export async function openRedisSource(context: CommandContext, url: string, client: HttpClient): Promise<ImportSource> {
   refuseFlags(context, fileFlags, 'is for files: leave it out for Redis')
   const { server, database, namesDatabase } = parseUrl(url, context.terminal.environment['REDISCLI_AUTH'])
-  const servers = await primariesOf(context, server)
+  const { servers, slots } = await primariesOf(context, server)
+  const completeness = new RedisCompleteness(servers, slots, context.options['allowLoss'] === true)
+  await completeness.check()
   const {
     keys: countTotal,
     otherKeys,
@@ -234,7 +240,7 @@ export async function openRedisSource(context: CommandContext, url: string, clie
   return {
     importerOptions: { bucket, isRestore: true },
     skipped: new Map(outside.filter(([, count]) => count > 0)),
-    warnings: () => (otherKeys > 0 ? [warning] : []),
+    warnings: () => [...(otherKeys > 0 ? [warning] : []), ...completeness.warnings],
     async read(take, signal) {
       for (const each of servers) {
         if (signal.aborted) return
@@ -250,6 +256,7 @@ export async function openRedisSource(context: CommandContext, url: string, clie
           cursor = next
         } while (cursor !== '0' && !signal.aborted)
       }
+      if (!signal.aborted) await completeness.check()
     },
     progress: () => ({ count, countTotal, unit: 'keys', bytes: 0 }),
     nameOf: (_, key) => `key ${jsonText(Buffer.from(key.subarray(0, 100)).toString())}`,

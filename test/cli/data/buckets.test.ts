@@ -32,7 +32,7 @@ test('An empty export names its bucket, and the buckets that have keys (slow)', 
   assert.equal((await run(`backup export ${backups} strong`)).errors, '')
 })
 
-test('An empty export without a chosen bucket fails and keeps its files, if another bucket has keys (slow)', async (t) => {
+test('An export without a chosen bucket fails and keeps its files, if another bucket has keys (slow)', async (t) => {
   await using member = await startMember(0)
   const value = [{ value: Buffer.from('v'), contentType: 'a/b', etag: '1' }]
   member.buckets.set('carts', new Map([['cart:1', value]]))
@@ -54,14 +54,15 @@ test('An empty export without a chosen bucket fails and keeps its files, if anot
   member.onData = undefined
 
   writeFileSync(config, '{"bucket":"default"}')
-  await succeed(`export ${out} --config ${config}`, '', member.env)
+  await succeed(`export ${out} --config ${config} --allow-empty`, '', member.env)
   await succeed(`export ${out}`, '', { ...member.env, SUNWISE_BUCKET: 'default' })
   await succeed(`export ${files} --bucket default`, '', member.env)
   await succeed(`export ${out} --since ${directory}/inventory`, '', member.env)
 
   member.values.set('user:1', value)
-  await assertRefused(`${out} --prefix cart:`)
-  await succeed(`export ${out} --prefix other`, '', member.env)
+  for (const words of [out, '-', `${out} --prefix cart:`]) await assertRefused(words)
+  await succeed(`export ${out} --prefix user:`, '', member.env)
+  await succeed(`export ${out} --prefix other --allow-empty`, '', member.env)
 })
 
 test('import fails if the bucket lets the last write win, and so drops the siblings of a record (slow)', async () => {

@@ -70,7 +70,7 @@ test('An export of changes repeats all keys once after its bucket has gained or 
   await succeed(`bucket create default --ttl 2h ${at}`)
   assert.deepEqual(await changes(), [])
   await succeed(`backup create - --inventory ${root}/backup.inv ${at}`)
-  assert.equal((await succeed(`export - --since ${root}/backup.inv ${at}`)).output, '')
+  assert.equal((await succeed(`export - --since ${root}/backup.inv ${at}`)).output, '\n')
   await succeed(`bucket create default --ttl none ${at}`)
   assert.deepEqual(await changes(), [plain])
   assert.deepEqual(await changes(), [])

@@ -37,7 +37,7 @@ test('An export of changes has changed, deleted and expired keys, and an import 
     const [expected, copied] = await Promise.all(['source', 'copy'].map((store) => succeed(`export - ${at(store)}`)))
     assert.deepEqual(linesOf(copied!.output), linesOf(expected!.output))
     const unchanged = await succeed(`export - --since ${second} ${at('source')}`)
-    assert.equal(unchanged.output, '')
+    assert.equal(unchanged.output, '\n')
     assert.doesNotMatch(unchanged.errors, /warning/)
 
     const expired = '{"key":"ada","value":"brief","expiresAtMs":1700000000000}\n'
@@ -120,6 +120,6 @@ test('An export of changes fails instead of reporting deletions from a copy that
   member.values.clear()
   member.onData = (_, response) => !response.setHeader('sunwise-degraded', '1')
   const { code, output, errors } = await sunwise(`export - --since ${inventory} --one-site`, '', member.env)
-  assert.deepEqual([code, output], [5, ''])
+  assert.deepEqual([code, Object.keys(JSON.parse(output))], [5, ['problem']])
   assert.match(errors, /Cannot tell what has changed/)
 })

@@ -1,7 +1,9 @@
 /** Imports from a server that only pretends to be Redis. */
 import assert from 'node:assert/strict'
-import { createServer } from 'node:net'
+import { once } from 'node:events'
+import { createServer, type Socket } from 'node:net'
 import { after, type TestContext, test } from 'node:test'
+import { RedisConnection } from '../../../src/cli/data/redis-connection.ts'
 import { listen } from '../../support/listen.ts'
 import { commandText, parseReply, startRedisServer } from '../../support/redis.ts'
 import { succeed, sunwise } from '../run-command.ts'
@@ -14,6 +16,7 @@ const bulk = (text: string): string => `$${text.length}\r\n${text}\r\n`
 const page = (...items: string[]): string => `*2\r\n${bulk('0')}${commandText(items)}`
 const cluster = (host: string, port: number) => ({
   info: bulk('cluster_enabled:1'),
+  'cluster NODES': bulk(''),
   cluster: `*1\r\n*3\r\n:0\r\n:16383\r\n*2\r\n${bulk(host)}:${port}\r\n`,
 })
 const honest: Readonly<Record<string, string>> = {
@@ -78,6 +81,53 @@ test('import prints no control character and no stack trace, whatever Redis repl
     assert.match(errors, /^error: Cannot read from Redis at .*\(SOURCE_FAILED\)\n$/m, explanation)
     assert.doesNotMatch((output + errors).replaceAll('\n', ' '), /\p{Cc}/u, explanation)
   }
+})
+
+test('import fails if Redis loses its link, or moves slots, while it is read (slow)', async (t) => {
+  const replies: Record<string, string> = {}
+  const { port, received } = await startFake(t, replies)
+  for (const [command, later, expected] of [
+    ['info replication', bulk('role:slave\r\nmaster_link_status:down\r\n'), /link to its primary is down/],
+    ['cluster SLOTS', cluster('', port + 1).cluster, /slots have moved/],
+  ] as const) {
+    received.length = 0
+    Object.assign(replies, cluster('', port))
+    Object.defineProperty(replies, command, {
+      configurable: true,
+      get: () => (received.includes('get key') ? later : undefined),
+    })
+    const { code, errors } = await importFrom('127.0.0.1', port)
+    assert.equal(code, 1, errors)
+    assert.match(errors, expected)
+    assert.match(errors, /1 record stored/)
+    delete replies[command]
+  }
+})
+
+test('A reply may take any time while its bytes arrive, but silence ends the connection', async (t) => {
+  const server = createServer()
+  t.after(() => void server.close())
+  const address = { host: '127.0.0.1', port: await listen(server), username: '', password: '', tlsName: undefined }
+  const accepted = once(server, 'connection')
+  using redis = await RedisConnection.open(address, 0)
+  const [socket] = (await accepted) as [Socket]
+  t.after(() => void socket.destroy())
+  socket.setNoDelay().on('error', () => {})
+  t.mock.timers.enable({ apis: ['setTimeout'] })
+  const pass = async (elapsedMs: number): Promise<void> => {
+    // On loopback, the bytes are there when the event loop polls the next time.
+    for (let turn = 0; turn < 20; turn++) await new Promise(setImmediate)
+    t.mock.timers.tick(elapsedMs)
+  }
+  const replies = Promise.all([redis.call('GET', 'a'), redis.call('GET', 'b')])
+  for (const part of ['$4\r\n', 'sl', 'ow\r\n$1\r\n', 'b\r\n']) {
+    await pass(20_000)
+    await new Promise((resolve) => socket.write(part, resolve))
+  }
+  assert.deepEqual((await replies).map(String), ['slow', 'b'])
+  const silent = assert.rejects(redis.call('GET', 'c'), { code: 'SOURCE_FAILED', message: /sent nothing for 30000 ms/ })
+  await pass(30_000)
+  await silent
 })
 
 test('import reads from another host of a Redis Cluster only if that is allowed, and says so', async (t) => {

@@ -167,6 +167,37 @@ test('import reads all primaries of a Redis Cluster (slow)', needsRedis, async (
     /^reading the primaries of a Redis Cluster: [\d.:]+, [\d.:]+\n2 records stored;/,
   )
   assert.deepEqual(await clientOf(t, server.redisPort).mget('b', 'a'), ['first', 'second'])
+
+  const assertRefused = async (expected: RegExp, ...flags: string[]): Promise<void> => {
+    const { code, errors } = await runImport(nodes[1]!.url, '--endpoint', server.ready.http, ...flags)
+    assert.equal(code, 1, errors)
+    assert.match(errors, expected)
+  }
+  await nodes[0]!.redis.call('CLUSTER', 'SETSLOT', 7, 'MIGRATING', await nodes[1]!.redis.cluster('MYID'))
+  await assertRefused(/slot 7 is open/, '--allow-loss')
+  await nodes[0]!.redis.call('CLUSTER', 'SETSLOT', 7, 'STABLE')
+  const empty = await startRedis(t, '--cluster-enabled', 'yes', '--cluster-port', `${await unusedPort()}`)
+  assert.match((await runImport(empty.url, '--endpoint', server.ready.http)).errors, /16384 slots have no primary/)
+})
+
+test('import names the rights that it needs, and refuses a replica without a link (slow)', needsRedis, async (t) => {
+  const { redis, port } = await startRedis(t)
+  await using server = await startSunwise(t)
+  await redis.select(1)
+  await Promise.all([redis.set('string', 'v'), redis.hset('hash', 'a', '1'), redis.sadd('set', 'a')])
+  await redis.call('ACL', 'SETUSER', 'reader', 'on', '>sesame', '~*', '+@read')
+  const words = [`redis://reader:sesame@127.0.0.1:${port}/1`, '--endpoint', server.ready.http]
+  const [, rights] = /NOPERM.*needs these rights: (.*) \(SOURCE_FAILED\)/.exec((await runImport(...words)).errors) ?? []
+  await redis.call('ACL', 'SETUSER', 'reader', ...rights!.split(' '))
+  assert.match((await runImport(...words)).errors, /^3 records stored;/)
+
+  await redis.call('REPLICAOF', '127.0.0.1', await unusedPort())
+  const refused = await runImport(...words)
+  assert.equal(refused.code, 1)
+  assert.match(refused.errors, /^error: .* link to its primary is down.*--allow-loss/)
+  const allowed = await runImport(...words, '--allow-loss')
+  assert.equal(allowed.code, 0, allowed.errors)
+  assert.match(allowed.errors, /^3 records stored;.*\nwarning: .* link to its primary is down/)
 })
 
 test('import checks the certificate of rediss://, and takes REDISCLI_AUTH (nightly)', needsRedis, async (t) => {

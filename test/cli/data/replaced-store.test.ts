@@ -39,13 +39,14 @@ test('An inventory of another store is neither compared nor replaced, unless an 
     `backup check-inventory ${files}/backup.inv`,
   ]) {
     const { code, output, errors } = await sunwise(`${line} ${at('new')}`)
-    assert.deepEqual([code, output, contents()], [4, '', before], line)
+    assert.deepEqual([code, contents()], [4, before], line)
+    assert.match(output, line.startsWith('export -') ? /^\{"problem":.*\n$/ : /^$/, line)
     assert.match(errors, line.startsWith('export') ? /another store.*--allow-other-store/ : /another store.*remove/)
   }
 
   const flags = `--since ${files}/export.inv --inventory ${files}/next.inv --allow-other-store`
   assert.equal((await succeed(`export - ${flags} ${at('new')}`)).output, '{"key":"ada","deleted":true}\n')
-  assert.equal((await succeed(`export - --since ${files}/next.inv ${at('new')}`)).output, '')
+  assert.equal((await succeed(`export - --since ${files}/next.inv ${at('new')}`)).output, '\n')
 })
 
 test('An inventory names the id that a single server keeps in a cluster, also for a mere reader (slow)', async (t) => {

@@ -1,0 +1,97 @@
+/** What `export` leaves behind when its bucket is empty, or when it fails. */
+import assert from 'node:assert/strict'
+import { hash } from 'node:crypto'
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { u32Bytes } from '../../../src/base/bytes.ts'
+import { FakeServer } from '../../client/fake-server.ts'
+import { temporaryDirectory } from '../../support/temporary-directory.ts'
+import { startMember } from '../backup/fake-member.ts'
+import { FakeTerminal } from '../fake-terminal.ts'
+import { succeed, sunwise } from '../run-command.ts'
+import { assertImports, run } from './run-import.ts'
+
+test('An empty export replaces a full one only with --allow-empty, and a file of changes always (slow)', async (t) => {
+  await using member = await startMember(2)
+  const directory = temporaryDirectory(t)
+  const out = join(directory, 'out')
+  const exportWith = (flags: string) => sunwise(`export ${out} ${flags}`, '', member.env)
+  await exportWith(`--inventory ${directory}/first`)
+  const full = readFileSync(out, 'utf8')
+  member.values.clear()
+  const { code, errors } = await exportWith(`--bucket default --inventory ${directory}/second`)
+  assert.deepEqual([code, readFileSync(out, 'utf8'), readdirSync(directory)], [4, full, ['first', 'out']])
+  assert.match(errors, /it has values, but bucket "default" has no keys.*--allow-empty/)
+
+  await exportWith(`--since ${directory}/first --inventory ${directory}/second`)
+  const deletions = readFileSync(out, 'utf8')
+  assert.match(deletions, /^(.*"deleted":true\}\n){2}$/)
+  for (const [content, flags] of [
+    [full, '--allow-empty'],
+    [full, `--since ${directory}/second`],
+    [deletions, '--bucket default'],
+    [full + deletions, '--bucket default'],
+    ['\n', '--bucket default'],
+  ] as const) {
+    writeFileSync(out, content)
+    assert.deepEqual([(await exportWith(flags)).code, readFileSync(out, 'utf8')], [0, ''], flags)
+  }
+})
+
+test('An empty export to a pipe can be imported, also on a day without changes (slow)', async (t) => {
+  await using member = await startMember(0)
+  const inventory = join(temporaryDirectory(t), 'inventory')
+  for (const flag of ['--inventory', '--since']) {
+    const { output } = await succeed(`export - ${flag} ${inventory}`, '', member.env)
+    assert.equal(output, '\n')
+    await assertImports(output, {})
+  }
+})
+
+test('An export to a pipe that fails or is interrupted ends with a line that import refuses (slow)', async () => {
+  await using member = await startMember(3000)
+  for (const [code, isEarly] of [
+    ['TABLE_CORRUPT', true],
+    ['TABLE_CORRUPT', false],
+    ['ABORTED', false],
+  ] as const) {
+    const terminal = new FakeTerminal()
+    member.onData = (_, response) => {
+      if (!isEarly && terminal.output === '') return false
+      if (code === 'ABORTED') terminal.signal('SIGTERM')
+      else FakeServer.problem(response, code)
+      return code !== 'ABORTED'
+    }
+    const exported = await sunwise('export -', '', member.env, terminal)
+    const lines = exported.output.trimEnd().split('\n')
+    assert.deepEqual([exported.code, JSON.parse(lines.at(-1)!).problem?.code, lines.length === 1], [1, code, isEarly])
+    const imported = await run(lines.slice(-3).join('\n'))
+    assert.equal(imported.code, 1)
+    assert.match(imported.errors, /the export has failed here/)
+  }
+})
+
+/** Rewrites an inventory as version 1, which names no store. */
+function removeStore(file: string): void {
+  const bytes = readFileSync(file).subarray(0, -32)
+  const start = bytes.length - 4 - bytes.readUInt32LE(bytes.length - 4)
+  const { storeId: _, ...rest } = JSON.parse(bytes.subarray(start, -4).toString())
+  const trailer = Buffer.from(JSON.stringify(rest))
+  const older = Buffer.concat([bytes.subarray(0, start).with(8, 1), trailer, u32Bytes(trailer.length)])
+  writeFileSync(file, Buffer.concat([older, hash('sha256', older, 'buffer')]))
+}
+
+test('An inventory that names no store yields its deletions, once the user allows it (slow)', async (t) => {
+  await using member = await startMember(2)
+  const directory = temporaryDirectory(t)
+  await succeed(`export - --inventory ${directory}/old`, '', member.env)
+  removeStore(`${directory}/old`)
+  member.values.delete('k0')
+  const line = `export - --since ${directory}/old --inventory ${directory}/new`
+  const { code, errors } = await sunwise(line, '', member.env)
+  assert.equal(code, 4)
+  assert.match(errors, /too old to name its store.* once with --allow-other-store/)
+  assert.equal((await succeed(`${line} --allow-other-store`, '', member.env)).output, '{"key":"k0","deleted":true}\n')
+  assert.equal((await succeed(`export - --since ${directory}/new`, '', member.env)).output, '\n')
+})
