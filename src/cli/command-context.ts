@@ -82,6 +82,12 @@ export function durationOption(context: CommandContext, name: string): number | 
   return parsedOption(context, name, parse, durationExpected(textOption(context, name) ?? ''))
 }
 
+/** Parses `--ttl`. `none` is Infinity. @throws SunwiseError `BAD_CONFIG` */
+export function ttlOption(context: CommandContext): number | undefined {
+  const parse = (text: string): number | undefined => (text === 'none' ? Infinity : parseDurationMs(text) || undefined)
+  return parsedOption(context, 'ttl', parse, `none, or ${durationExpected(textOption(context, 'ttl') ?? '')}`)
+}
+
 /** Parses a level: its name, or a number of replicas. @throws SunwiseError `BAD_CONFIG` */
 export function levelOption(context: CommandContext, name: string): QuorumLevel | undefined {
   const parse = (text: string): QuorumLevel | undefined =>

@@ -2,23 +2,23 @@
  * Defines the commands with their arguments and help, and runs them. Each command is implemented in
  * its own file. settings.ts has the table of settings.
  */
-import { readFileSync } from 'node:fs'
 import { Command, CommanderError } from 'commander'
 import { SunwiseError } from '../base/errors.ts'
 import { certificateDaysDefault } from '../config.ts'
 import { levelNames } from '../model/names.ts'
 import { checkPlatform } from '../os/platform.ts'
+import { readTextSync } from '../os/text.ts'
 import { version } from '../os/version.ts'
 import type { CommandContext } from './command-context.ts'
 import { type ExitCode, exitCodeOf, explainFullDisk, reportFailure } from './failure.ts'
 import { devNodesMax } from './node/dev-ports.ts'
 import type { DeepCheck } from './node/doctor-command.ts'
 import type { StartServer } from './node/start-command.ts'
+import { checkPath } from './paths.ts'
 import {
   configVariable,
   type OutputFormat,
   refuseEmpty,
-  refuseUrlAsPath,
   resolveSettings,
   type SettingName,
   SettingTable,
@@ -90,22 +90,17 @@ function addSettings(command: Command, names: readonly SettingName[]): void {
   )
 }
 
-const configBytesMax = 1024 * 1024
-
 function readConfig(path: string | undefined): { path: string; content: unknown } | undefined {
   if (path === undefined) return undefined
   let text: string
   try {
-    const bytes = readFileSync(path)
-    // Editors on Windows write a byte order mark, which the decoder removes. PowerShell writes UTF-16.
-    text = new TextDecoder(bytes[0] === 0xff && bytes[1] === 0xfe ? 'utf-16le' : 'utf-8').decode(bytes)
+    text = readTextSync(path, { name: `the configuration file ${path}`, code: 'BAD_CONFIG' })
   } catch (cause) {
+    if (cause instanceof SunwiseError) throw cause
     throw new SunwiseError('BAD_CONFIG', `Cannot read the configuration file ${path}: ${(cause as Error).message}`, {
       cause,
     })
   }
-  if (text.length > configBytesMax)
-    throw new SunwiseError('BAD_CONFIG', `${path} is too large for a configuration file`)
   try {
     return { path, content: JSON.parse(text) }
   } catch (cause) {
@@ -128,7 +123,7 @@ function contextOf(
 ): Omit<CommandContext, 'cleanup'> {
   const configPath = options['config'] ?? terminal.environment[configVariable]?.trimEnd()
   refuseEmpty(options['config'] === undefined ? configVariable : '--config', configPath)
-  refuseUrlAsPath('The configuration file', '<file>', configPath)
+  checkPath('The configuration file', '<file>', configPath)
   const file = readConfig(typeof configPath === 'string' ? configPath : undefined)
   const { values, given, warnings } = resolveSettings({
     flags: options,
@@ -148,10 +143,10 @@ const mayBeEmpty = ['key', 'value', 'add', 'remove']
 /** Parts of keys, in which white space counts like any other character. */
 const keyParts = ['prefix', 'gt', 'gte', 'lt', 'lte']
 
-/** Refuses operands and flags that are empty, and URLs in those that the help calls a file or a directory. */
+/** Refuses operands and flags that are empty, and mistaken paths in those that the help calls a file or a directory. */
 function checkWords(command: Command): void {
   const check = (source: string, name: string, usage: string, value: unknown): void => {
-    refuseUrlAsPath(source, usage, value)
+    checkPath(source, usage, value)
     if (mayBeEmpty.includes(name) || (keyParts.includes(name) && value !== '')) return
     // The placeholder of a comma-separated list is a plural, such as <hosts>.
     for (const word of [value].flat()) refuseEmpty(source, word, usage.endsWith('s>'))
@@ -168,6 +163,8 @@ export function buildProgram(terminal: Terminal, machinery: Machinery, done: (co
   program
     .description('A Dynamo-style key-value store: server, client and tools')
     .version(version, '-V, --version')
+    // Otherwise `delete -Vx81k` would print the version, and succeed.
+    .enablePositionalOptions()
     .showHelpAfterError('(use --help to see all commands and options)')
     .exitOverride()
     .configureOutput({
@@ -176,7 +173,10 @@ export function buildProgram(terminal: Terminal, machinery: Machinery, done: (co
       // The value of an unknown option, such as --token=..., may be a secret. So may an extra argument.
       outputError: (text, write) =>
         write(
-          text.replace(/(unknown option '[^=']*)=.*'/, "$1'").replace(/(too many arguments.*? got \d+):.*/s, '$1.\n'),
+          text
+            .replace(/(unknown option '[^=']*)=.*'/, "$1'")
+            .replace(/unknown option '-[^-].*/, '$&. If that is a key or a value, put "--" before it')
+            .replace(/(too many arguments.*? got \d+):.*/s, '$1.\n'),
         ),
       getOutHasColors: () => false,
       getErrHasColors: () => false,
@@ -269,7 +269,7 @@ export function buildProgram(terminal: Terminal, machinery: Machinery, done: (co
   addWrite('put <key> [value]', 'write a value. Use - to read it from standard input', ofData('putCommand'))
     .alias('set')
     .option('-f, --file <file>', 'read the value from a file')
-    .option('--ttl <duration>', 'time until the value expires, such as 30s or 7d')
+    .option('--ttl <duration>', 'time until the value expires, such as 30s or 7d, or none')
     .option('--expires-at <time>', 'when the value expires, such as 2030-01-31T12:00:00Z')
     .option('--content-type <type>', 'content type of the value. Default: text for an argument, else bytes')
     .option('--context <context>', 'context of an earlier read. Only the values of that read are replaced')

@@ -1,5 +1,5 @@
 /**
- * Parses and formats sizes (`512mb`, `1gb`) and addresses (`127.0.0.1:7070`, `[::1]:7070`,
+ * Parses and formats sizes (`512mb`, `1gb`), times and addresses (`127.0.0.1:7070`, `[::1]:7070`,
  * `:7070`). Durations are in `base/duration.ts`. Parsers never clamp. They return undefined for
  * invalid text, and the caller names the option.
  */
@@ -66,3 +66,11 @@ export function formatCount(count: number): string {
 
 /** Returns a count with its noun, such as `1 key` or `1,024 keys`. */
 export const counted = (count: number, noun: string): string => `${formatCount(count)} ${noun}${count === 1 ? '' : 's'}`
+
+/** Parses a time in ISO 8601 to milliseconds since 1970. Without a zone, it would depend on the machine. */
+export function parseTimeMs(text: string): number | undefined {
+  const [, day] = /^(\d{4}-\d\d-\d\d)[T ]\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:?\d\d)$/.exec(text) ?? []
+  // `Date` would take 30 February for a day in March.
+  const timeMs = day !== undefined && new Date(day).toJSON()?.startsWith(day) ? Date.parse(text) : Number.NaN
+  return Number.isNaN(timeMs) ? undefined : timeMs
+}

@@ -16,6 +16,7 @@ import { secretVariables, withoutSecrets } from '../client/credentials.ts'
 import { ClusterLimits, ConfigDefaults, type KeyPairFiles, Limits, ThreadLimits } from '../config.ts'
 import { bucketNameRule, isBucketName, isMemberName, isSiteName, siteNameRule } from '../model/names.ts'
 import { parsePeerAddress } from '../node/transport/peer-address.ts'
+import { checkPath, refuseQuotes } from './paths.ts'
 import { parseAddress, parseBytes } from './quantity.ts'
 
 /** The format in which commands print results. */
@@ -87,9 +88,13 @@ function parseFile(text: string): string | undefined {
 }
 
 function parseEndpoint(text: string): URL | undefined {
-  const url = URL.parse(/^https?:\/\//.test(text) ? text : `http://${text}`)
+  // With the default scheme before it, `redis://a` or `http:/a` would name the host "redis" or "http".
+  const hasScheme = /^([\w+]+:\/\/|(https?|rediss?)(:?\/|:\D))/i.test(text)
+  if (hasScheme && !/^https?:\/\//i.test(text)) return undefined
+  const url = URL.parse(hasScheme ? text : `http://${text}`)
   if (url === null || url.search !== '' || url.hash !== '') return undefined
-  return url.hostname === '' ? undefined : url
+  // A URL allows quotes and `$` in its host.
+  return /^[\w.:[\]-]+$/.test(url.hostname) ? url : undefined
 }
 
 function parseEndpoints(text: string): readonly URL[] | undefined {
@@ -313,7 +318,8 @@ const rows = {
   endpoint: {
     argument: '<url,...>',
     help: 'comma-separated URLs of servers of one cluster. The first that responds is used',
-    expected: 'comma-separated URLs such as http://127.0.0.1:7070',
+    expected: (text) =>
+      `comma-separated URLs such as http://127.0.0.1:7070${/(^|,)\s*(?!https?:)[\w+]+:\/\//i.test(text) ? '. Commands speak only HTTP, so give the address of --http' : ''}`,
     fallback: 'http://127.0.0.1:7070',
     parse: parseEndpoints,
     isList: true,
@@ -416,21 +422,6 @@ function quoted(value: unknown): string {
 }
 
 /**
- * Refuses a URL as the value of an argument such as `<file>` or `[directory]`. It would be a valid
- * relative path, so a backup to `s3://bucket` would stay on this machine. Shows only the scheme,
- * because the rest may hold a password.
- *
- * @throws SunwiseError `BAD_CONFIG`
- */
-export function refuseUrlAsPath(source: string, argument: string | undefined, value: unknown): void {
-  if (typeof value !== 'string' || !/[<[](file|directory|path)[>\]]$/.test(argument ?? '')) return
-  const scheme = /^([a-z][a-z\d+.-]+:(?=\/)|(s3|gs|b2|azure|sftp|rclone|file):)/i.exec(value)?.[0]
-  if (scheme === undefined) return
-  const advice = 'Copy from or to other storage with its own tool. If you mean that name, put "./" before it'
-  throw new SunwiseError('BAD_CONFIG', `${source} is a URL ("${scheme}"), but must be a local path. ${advice}`)
-}
-
-/**
  * Refuses a value that is empty or only white space, and a list with such an item. A script passes
  * `--join "$PEERS"` also when its variable is unset. If that meant the default, each host would
  * start a separate store.
@@ -509,7 +500,8 @@ export function resolveSettings(sources: SettingSources): ResolvedSettings {
     }
     const [source, raw] = given ?? [`default of ${setting.flag}`, sources.fallbacks?.[name] ?? setting.fallback]
     if (raw === undefined) continue
-    refuseUrlAsPath(source, setting.argument, raw)
+    checkPath(source, setting.argument, raw)
+    refuseQuotes(source, raw)
     const text = textOf(raw, setting.isList === true)
     const value = text === undefined ? undefined : setting.parse(text)
     if (value === undefined) {

@@ -4,10 +4,7 @@
  */
 
 import { SunwiseError } from '../base/errors.ts'
-import { TextDecoder } from './api/text-codecs.ts'
-
-/** With an import, `next build` would copy the whole project into a standalone build. */
-const { readFileSync } = process.getBuiltinModule('node:fs')
+import { decodeFile, pemText, readTextSync } from '../os/text.ts'
 
 export type Credentials = {
   /** A token from `sunwise token create`. Default: `SUNWISE_TOKEN`. */
@@ -58,18 +55,19 @@ function variableOf(environment: Environment, name: string): string | undefined 
 }
 
 /** The error leaves out the path, which may be a secret that was given in the wrong place. */
-function textIn(path: string | undefined, what: string): string | undefined {
+function textIn(path: string | undefined, what: string, format?: typeof pemText): string | undefined {
   if (path === undefined) return undefined
   try {
-    return withoutLineEnd(new TextDecoder().decode(readFileSync(path)))
+    return withoutLineEnd(readTextSync(path, { name: `the ${what} file`, code: 'BAD_CONFIG', ...format }))
   } catch (error) {
+    if (error instanceof SunwiseError) throw error
     throw refusal(`Cannot read the ${what} file (${(error as NodeJS.ErrnoException).code}); check its path and owner`)
   }
 }
 
 function bearer(token: string): string {
-  if (/^[\x21-\x7e]+$/.test(token)) return `Bearer ${token}`
-  throw refusal('The token is empty, or has spaces or special characters; copy it again')
+  if (/^(?!["'])[\x21-\x7e]+$/.test(token)) return `Bearer ${token}`
+  throw refusal('The token is empty, or has spaces, quotes or special characters; copy it again')
 }
 
 function basic(user: string, password: string | undefined): string {
@@ -141,8 +139,8 @@ export function authorityOf(url: URL, given: Credentials, environment: Environme
   }
   const ca = given.ca ?? variableOf(environment, 'SUNWISE_CA')
   if (ca === undefined) return undefined
-  let pem = ArrayBuffer.isView(ca) ? new TextDecoder().decode(ca) : String(ca)
-  if (typeof ca === 'string' && !ca.includes(pemStart)) pem = textIn(ca, 'certificate authority')!
+  let pem = ArrayBuffer.isView(ca) ? decodeFile(ca, { ...pemText, name: 'the authority' }) : String(ca)
+  if (typeof ca === 'string' && !ca.includes(pemStart)) pem = textIn(ca, 'certificate authority', pemText)!
   if (pem.includes(`${pemStart}CERTIFICATE`)) return pem
   throw refusal('The certificate authority holds no certificate; give the PEM file of the authority, such as ca.pem')
 }

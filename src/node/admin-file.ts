@@ -1,7 +1,8 @@
 /** Takes the first admin from the file of `--admin-file`. It has one line: `NAME:PASSWORD`. */
-import { readFile } from 'node:fs/promises'
+import { createReadStream } from 'node:fs'
 import { SunwiseError } from '../base/errors.ts'
 import { isUserName, userNameRule } from '../model/names.ts'
+import { readText } from '../os/text.ts'
 import { checkNewPassword, hashPassword } from '../server/auth/passwords.ts'
 import type { Node } from './node.ts'
 
@@ -19,8 +20,8 @@ export async function applyAdminFile(node: Node, path: string, joins: boolean): 
 /** Rejects with BAD_CONFIG. No message quotes the file, because any part may be the password. */
 export async function readAdminFile(path: string): Promise<{ readonly name: string; readonly password: string }> {
   try {
-    // The decoder removes a byte order mark.
-    const line = new TextDecoder('utf-8', { fatal: true }).decode(await readFile(path)).replace(/[\r\n]+$/, '')
+    const text = await readText(createReadStream(path), { name: 'the file', code: 'BAD_CONFIG' })
+    const line = text.replace(/[\r\n]+$/, '')
     const colon = line.indexOf(':')
     if (colon < 0 || line.includes('\n')) throw new Error('It must have one line, NAME:PASSWORD')
     const [name, password] = [line.slice(0, colon), line.slice(colon + 1)]

@@ -5,12 +5,14 @@
  * can be replaced one by one. Until then the previous certificate stays in use.
  */
 import { createPrivateKey, X509Certificate } from 'node:crypto'
-import { readFile, stat } from 'node:fs/promises'
+import { createReadStream } from 'node:fs'
+import { stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { createSecureContext, type SecureContext, type SecureContextOptions } from 'node:tls'
 import { reasonOf, SunwiseError } from '../base/errors.ts'
 import { ConnectionLimits, type KeyPairFiles } from '../config.ts'
 import type { Clock, Logger } from '../env.ts'
+import { pemText, readText } from './text.ts'
 
 export type ReloadingCertificateOptions = {
   /** If there is an `authority`, it must have signed the certificate. */
@@ -162,15 +164,15 @@ export class ReloadingCertificate {
 }
 
 async function readPem({ certificate, key, authority }: ReloadingCertificateOptions['files']): Promise<Pem> {
-  const pair = { cert: await readText(certificate), key: await readText(key) }
-  return authority === undefined ? pair : { ...pair, ca: await readText(authority) }
+  const pair = { cert: await readPemFile(certificate), key: await readPemFile(key) }
+  return authority === undefined ? pair : { ...pair, ca: await readPemFile(authority) }
 }
 
 /** A server needs no authority to serve clients, so files that are missing or unusable are skipped. */
 async function readAuthorities({ certificate, authority }: ReloadingCertificateOptions['files']): Promise<Link[]> {
   const paths = authority === undefined ? authorityNames.map((name) => join(dirname(certificate), name)) : [authority]
   const read = async (path: string): Promise<Link[]> =>
-    certificatesOf(await readText(path)).map((certificate) => ({ certificate, path }))
+    certificatesOf(await readPemFile(path)).map((certificate) => ({ certificate, path }))
   return (await Promise.all(paths.map((path) => read(path).catch(() => [])))).flat()
 }
 
@@ -182,10 +184,11 @@ function isSignedBy(certificate: X509Certificate, issuer: X509Certificate): bool
   return certificate.checkIssued(issuer) && certificate.verify(issuer.publicKey)
 }
 
-async function readText(path: string): Promise<string> {
+async function readPemFile(path: string): Promise<string> {
   try {
-    return await readFile(path, 'utf8')
+    return await readText(createReadStream(path), { ...pemText, name: `"${path}"` })
   } catch (error) {
+    if (error instanceof SunwiseError) throw error
     const why = (error as NodeJS.ErrnoException).code
     throw new SunwiseError('BAD_CONFIG', `Cannot read "${path}": ${why}`, { cause: error })
   }

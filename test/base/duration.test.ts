@@ -13,6 +13,15 @@ test('parseDurationMs() requires a unit', () => {
     ['0s', 0],
     ['1.5s', 1500],
     ['2.3s', 2300],
+    ['1h30m', 5_400_000],
+    ['1 hour 30 Minutes', 5_400_000],
+    ['1w', 604_800_000],
+    ['30min', 1_800_000],
+    ['30MIN', 1_800_000],
+    ['2 hours', 7_200_000],
+    ['1H', 3_600_000],
+    ['1m1s1ms', 61_001],
+    ['5MS', 5],
   ]
   for (const [text, expected] of cases) assert.equal(parseDurationMs(text), expected, text)
   const refused = [
@@ -24,13 +33,20 @@ test('parseDurationMs() requires a unit', () => {
     '+1s',
     '1e3s',
     ' 1s',
-    '1 s',
-    '1S',
+    '1s ',
+    '1M',
+    '1 M',
+    '1M2d',
+    '1mo',
+    '1y',
     's',
     '.5s',
-    '1w',
+    '1h30',
+    '1,5h',
     '1ss',
-    '1h30m',
+    '30m1h',
+    '1h1h',
+    '1 500ms',
     'NaN',
   ]
   for (const text of [...refused, 'Infinity', '1constructor', `${'9'.repeat(17)}s`, '999999999999d', '0.0001ms']) {
@@ -53,11 +69,11 @@ test('formatDurationMs() uses the largest unit without a fraction, and its outpu
   }
 })
 
-test('durationExpected() suggests a unit for a bare number', () => {
-  assert.equal(durationExpected('5'), 'a duration with a unit, such as 5s')
-  assert.equal(durationExpected('90', ' up to 10m'), 'a duration with a unit up to 10m, such as 90s')
-  assert.equal(durationExpected('5000'), 'a duration with a unit, such as 5000ms')
-  assert.equal(durationExpected('soon'), 'a duration with a unit, such as 5s')
+test('durationExpected() gives both readings of a bare number and of M, and else the units', () => {
+  assert.match(durationExpected('86400'), /such as 86400s for seconds or 86400ms for milliseconds$/)
+  assert.match(durationExpected('90', ' up to 10m'), /^a duration with a unit up to 10m, such as 90s /)
+  assert.match(durationExpected('1M'), /1m for a minute or 30d for a month/)
+  assert.match(durationExpected('soon'), /The units are ms, s, m, h, d and w$/)
 })
 
 test('parseTimeoutMs() also accepts plain milliseconds', () => {

@@ -100,8 +100,11 @@ test('Settings: the error for a bad value names its source, the value and the ex
   const bad: [Partial<SettingSources>, RegExp][] = [
     [{ flags: { memory: 'lots' } }, /^--memory is "lots"; expected a size/],
     [{ flags: { memory: '1kb' } }, /expected a size of at least 16mb/],
-    [{ flags: { timeout: '5' } }, /^--timeout is "5"; expected a duration with a unit from 1ms to 10m, such as 5s$/],
-    [{ environment: { SUNWISE_DRAIN_TIMEOUT: '90' } }, /such as 90s$/],
+    [
+      { flags: { timeout: '5' } },
+      /^--timeout is "5"; expected a duration with a unit from 1ms to 10m, such as 5s for sec/,
+    ],
+    [{ environment: { SUNWISE_DRAIN_TIMEOUT: '90' } }, /such as 90s for seconds or 90ms for milliseconds$/],
     [{ file: fileOf({ syncInterval: 50 }) }, /^"syncInterval" in sunwise.json is 50; expected a duration with a unit/],
     [{ environment: { SUNWISE_SHARDS: '65' } }, /^SUNWISE_SHARDS is "65"; expected a number from 0 to 64/],
     [

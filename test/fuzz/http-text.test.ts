@@ -272,7 +272,7 @@ fuzz('durations, sizes and addresses are what they say, or refused', () => ({
     const text = textOf(input)
     const durationMs = parseDurationMs(text)
     if (durationMs !== undefined) {
-      assert.match(text, /^\d{1,16}(?:\.\d+)?(?:ms|s|m|h|d)$/)
+      assert.match(text, /^(?:\d{1,16}(?:\.\d+)? ?[wdhms][a-z]* ?)+$/i)
       assert.ok(Number.isSafeInteger(durationMs) && durationMs >= 0)
       assert.equal(parseDurationMs(formatDurationMs(durationMs)), durationMs)
     }

@@ -9,12 +9,20 @@ import { temporaryDirectory } from '../support/temporary-directory.ts'
 const path = join(temporaryDirectory(), 'admin')
 
 test('readAdminFile() splits the line at its first colon', async () => {
-  writeFileSync(path, '\ufeffroot:open: sesame \r\n')
-  assert.deepEqual(await readAdminFile(path), { name: 'root', password: 'open: sesame ' })
+  writeFileSync(path, '\ufeffroot:open: sesame\r\n')
+  assert.deepEqual(await readAdminFile(path), { name: 'root', password: 'open: sesame' })
 })
 
 test('readAdminFile() refuses other files, and does not quote them', async () => {
-  for (const content of ['', 'sesame-sesame', 'sesame sesame:x', 'root:sesame', 'a:sesame-one\nb:sesame-two\n']) {
+  for (const content of [
+    '',
+    'root: sesame-sesame',
+    'root:sesame-sesame \n',
+    'sesame-sesame',
+    'sesame sesame:x',
+    'root:sesame',
+    'a:sesame-one\nb:sesame-two\n',
+  ]) {
     writeFileSync(path, content)
     await assert.rejects(readAdminFile(path), ({ code, message }: SunwiseError) => {
       assert.doesNotMatch(message, /sesame/)

@@ -7,7 +7,7 @@
  */
 
 import { setTimeout as delay } from 'node:timers/promises'
-import { formatDurationMs, formatDurationOrOff, parseDurationOrOff } from '../../base/duration.ts'
+import { durationExpected, formatDurationMs, formatDurationOrOff, parseDurationOrOff } from '../../base/duration.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { shellWord } from '../../base/suggestion.ts'
 import type { HttpClient } from '../../client/http-client.ts'
@@ -226,10 +226,10 @@ export async function clusterHealAfterCommand(context: CommandContext, duration:
   const healAfterMs = parseDurationOrOff(duration)
   const { healAfterMsMin: least, healAfterMsMax: most } = ClusterLimits
   if (healAfterMs === undefined || (healAfterMs !== 0 && (healAfterMs < least || healAfterMs > most))) {
-    const range = `${formatDurationMs(least)} to ${formatDurationMs(most)}`
+    const range = ` from ${formatDurationMs(least)} to ${formatDurationMs(most)}`
     throw new SunwiseError(
       'BAD_CONFIG',
-      `Cannot set heal-after to "${duration}": give a duration from ${range}, or off`,
+      `Cannot set heal-after to "${duration}": give off, or ${durationExpected(duration, range)}`,
     )
   }
   const changed = await client.changeCluster('heal-after', { healAfterMs })

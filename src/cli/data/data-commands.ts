@@ -19,12 +19,13 @@ import {
   type CommandContext,
   clientOf,
   durabilityOption,
-  durationOption,
   levelOption,
   parsedOption,
   textOption,
+  ttlOption,
 } from '../command-context.ts'
 import { LinePrinter } from '../line-printer.ts'
+import { parseTimeMs } from '../quantity.ts'
 import { integerFrom } from '../settings.ts'
 import { jsonText, lineText, note, print } from '../terminal.ts'
 import { degradedWarner } from './degraded-warning.ts'
@@ -156,17 +157,16 @@ function writeRequestOf(context: CommandContext): WriteRequest {
   }
 }
 
-/** Parses a time in ISO 8601. Without a zone, it would depend on the machine. */
-function timeOf(text: string): number | undefined {
-  const timeMs = /^\d{4}-\d\d-\d\dT.+(Z|[+-]\d\d:\d\d)$/.test(text) ? Date.parse(text) : Number.NaN
-  return Number.isNaN(timeMs) ? undefined : timeMs
-}
-
 /** Writes a value. Prints nothing on success, except with JSON output. */
 export async function putCommand(context: CommandContext, argument: string, value?: string): Promise<void> {
   const key = keyOf(context, argument)
-  const ttlMs = durationOption(context, 'ttl')
-  const expiresAtMs = parsedOption(context, 'expiresAt', timeOf, 'a time such as 2030-01-31T12:00:00Z')
+  const ttlMs = ttlOption(context)
+  const expiresAtMs = parsedOption(
+    context,
+    'expiresAt',
+    parseTimeMs,
+    'a date of the calendar with a time and a zone, such as 2030-01-31T12:00:00Z',
+  )
   const isText = value !== undefined && value !== '-'
   const contentType = textOption(context, 'contentType') ?? (isText ? DefaultType.text : undefined)
   const bytes = await valueArgument(context, value)
@@ -202,13 +202,10 @@ export async function deleteCommand(context: CommandContext, argument: string): 
   await printReceipt(context, key, written)
 }
 
-const ttlOrNone = (context: CommandContext): number | undefined =>
-  context.options['ttl'] === 'none' ? Number.POSITIVE_INFINITY : durationOption(context, 'ttl')
-
 /** Gives a key a new time to live. @throws SunwiseError `NOT_FOUND` */
 export async function touchCommand(context: CommandContext, argument: string): Promise<void> {
   const key = keyOf(context, argument)
-  const ttlMs = ttlOrNone(context)
+  const ttlMs = ttlOption(context)
   const written = await write(context, 'touch', key, undefined, { ...writeRequestOf(context), ttlMs })
   if (written.existed !== false) return await printReceipt(context, key, written)
   if (written.receipt.degraded) degradedWarner(context, 'read')()
@@ -218,7 +215,7 @@ export async function touchCommand(context: CommandContext, argument: string): P
 /** Adds to a counter and prints the total, which has up to 64 bits. */
 export async function incrementCommand(context: CommandContext, argument: string, by?: string): Promise<void> {
   const key = keyOf(context, argument)
-  const request = { ...writeRequestOf(context), ttlMs: durationOption(context, 'ttl') }
+  const request = { ...writeRequestOf(context), ttlMs: ttlOption(context) }
   const operand = incrementOperand(by, { min: textOption(context, 'min'), max: textOption(context, 'max') })
   const written = await write(context, 'increment', key, operand, request)
   if (context.output === 'text') await print(context.terminal.stdout, `${textOfBytes(written.value!)}\n`)
@@ -273,7 +270,7 @@ export async function editCommand(context: CommandContext, argument: string): Pr
   } satisfies Changes
   if (editParts.every((part) => context.options[part] === undefined))
     throw new SunwiseError('BAD_REQUEST', 'edit needs at least one of: --add, --remove, --set or --increment')
-  const request = { ...writeRequestOf(context), ttlMs: ttlOrNone(context) }
+  const request = { ...writeRequestOf(context), ttlMs: ttlOption(context) }
   const written = await write(context, 'edit', key, Buffer.from(JSON.stringify(changes)), request)
   const totals: Record<string, number> = written.value === undefined ? {} : JSON.parse(textOfBytes(written.value)!)
   if (context.output === 'text') {

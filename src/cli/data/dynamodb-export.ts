@@ -7,14 +7,14 @@
  *
  * Source of the format: "DynamoDB table export output format" in the developer guide of DynamoDB.
  */
-import { existsSync } from 'node:fs'
-import { readFile, stat } from 'node:fs/promises'
+import { createReadStream, existsSync } from 'node:fs'
+import { stat } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { Readable } from 'node:stream'
 import { SunwiseError } from '../../base/errors.ts'
 import { tryParseJson } from '../../base/json.ts'
 import { isObject } from '../../client/http-response.ts'
-import { decodeFile } from '../../os/text.ts'
+import { readText } from '../../os/text.ts'
 import { counted, formatCount } from '../quantity.ts'
 import { type FileInput, openFileInput } from './file-input.ts'
 import { ImportFormat } from './import-formats.ts'
@@ -35,8 +35,7 @@ const incomplete = (directory: string, why: string): never => refuse(directory, 
 async function readManifest(directory: string, name: string): Promise<string> {
   const path = join(directory, name)
   if (!existsSync(path)) incomplete(directory, `it lacks ${name}`)
-  if ((await stat(path)).size > manifestBytesMax) refuse(directory, `${name} is too large for a manifest`)
-  return decodeFile(await readFile(path), { name: path, code: 'BAD_REQUEST' })
+  return readText(createReadStream(path), { name: path, code: 'BAD_REQUEST', bytesMax: manifestBytesMax })
 }
 
 async function dataFilesOf(directory: string): Promise<DataFile[]> {

@@ -7,7 +7,7 @@
 
 import { SunwiseError } from '../../base/errors.ts'
 import type { HttpClient } from '../../client/http-client.ts'
-import { type CommandContext, clientOf, parsedOption } from '../command-context.ts'
+import { type CommandContext, clientOf, parsedOption, ttlOption } from '../command-context.ts'
 import { type ExitCode, exitCodeOf, exitCodes, reportFailure } from '../failure.ts'
 import { ProgressBar } from '../progress.ts'
 import { integerFrom } from '../settings.ts'
@@ -17,7 +17,6 @@ import { degradedWarning } from './degraded-warning.ts'
 import { DryRun } from './dry-run.ts'
 import { openFileSource } from './file-source.ts'
 import { ImportLosses } from './import-losses.ts'
-import { importTtlMsOf } from './import-options.ts'
 import type { ImportSource, SourceItem } from './import-source.ts'
 import { printSummary } from './import-summary.ts'
 import { Importer, type ImporterOptions } from './importer.ts'
@@ -57,7 +56,7 @@ export async function importCommand(context: CommandContext, sourceName: string)
   const { terminal, output } = context
   const concurrency = parsedOption(context, 'concurrency', integerFrom(1, 64), 'a number from 1 to 64') ?? 8
 
-  const ttlMs = importTtlMsOf(context)
+  const ttlMs = ttlOption(context)
   const started = performance.now()
   const seen = { read: 0, invalid: 0, deleted: 0, expired: 0, skippedExpired: 0 }
   let shown = 0

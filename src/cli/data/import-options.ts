@@ -1,7 +1,6 @@
 /** Parses the flags that say how `import` reads a file. */
-import { durationExpected, parseDurationMs } from '../../base/duration.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { type CommandContext, parsedOption, textOption } from '../command-context.ts'
+import { type CommandContext, parsedOption, textOption, ttlOption } from '../command-context.ts'
 import { flagOf, integerFrom } from '../settings.ts'
 import type { DecimalMark } from './csv-numbers.ts'
 import { KeyTemplate } from './key-template.ts'
@@ -29,18 +28,12 @@ export function refuseFlags(context: CommandContext, names: readonly string[], w
   if (given !== undefined) throw new SunwiseError('BAD_CONFIG', `${flagOf(given)} ${why}`)
 }
 
-/** Parses `--ttl`. @throws BAD_CONFIG */
-export function importTtlMsOf(context: CommandContext): number | undefined {
-  const parse = (text: string): number | undefined => (text === 'none' ? Infinity : parseDurationMs(text) || undefined)
-  return parsedOption(context, 'ttl', parse, `none, or ${durationExpected(textOption(context, 'ttl') ?? '')}`)
-}
-
 /** @throws BAD_CONFIG */
 export function fileOptionsOf(context: CommandContext): FileOptions {
   const decimalIn = (text: string): DecimalMark | undefined => (text === ',' || text === '.' ? text : undefined)
   return {
     key: keyTemplateOf(context),
-    ttlMs: importTtlMsOf(context),
+    ttlMs: ttlOption(context),
     ttlField: textOption(context, 'ttlField'),
     encoding: parsedOption(context, 'encoding', encodingIn, 'an encoding, such as windows-1252, utf-16le or shift_jis'),
     skip: parsedOption(context, 'skip', integerFrom(0), 'a number') ?? 0,

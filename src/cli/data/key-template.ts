@@ -11,6 +11,7 @@
 import { isExpiryMs } from '../../base/duration.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { quote, shellWord } from '../../base/suggestion.ts'
+import { parseTimeMs } from '../quantity.ts'
 import { keyProblem } from './import-record.ts'
 
 /** `format` returns undefined for a text that is not as `expected`. */
@@ -33,14 +34,9 @@ function formatOf(name: string | undefined): Format {
   return name === 'iso' ? iso : padded(Number(name))
 }
 
-/** A time without a zone would depend on the machine. */
 function isoTimeOf(text: string): string | undefined {
-  if (isExpiryMs(Number(text))) return new Date(Number(text)).toJSON()
-  const [, day] = /^(\d{4}-\d\d-\d\d)[T ]\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:?\d\d)$/.exec(text) ?? []
-  // `Date` would take 30 February for a day in March.
-  return day !== undefined && new Date(day).toJSON()?.startsWith(day)
-    ? (new Date(text).toJSON() ?? undefined)
-    : undefined
+  const timeMs = isExpiryMs(Number(text)) ? Number(text) : parseTimeMs(text)
+  return timeMs === undefined ? undefined : new Date(timeMs).toJSON()
 }
 
 export class KeyTemplate {

@@ -2,19 +2,23 @@
  * `transaction`. Its input is the body of `POST /v1/transaction/{bucket}`. It prints one line of
  * JSON for each operation.
  */
-import { readFile } from 'node:fs/promises'
-import { text } from 'node:stream/consumers'
+import { createReadStream } from 'node:fs'
 import { SunwiseError } from '../../base/errors.ts'
 import { keyMember, valueMember } from '../../client/api/key-bytes.ts'
 import { type Committed, noOptions, type OperationOrCheck, StoreOperation } from '../../client/api/transport.ts'
 import { Limits } from '../../config.ts'
 import { checkIdempotencyKey } from '../../model/idempotency-key.ts'
+import { readText } from '../../os/text.ts'
 import { transactionOperationOf } from '../../server/http/routes/batch-operation.ts'
 import { type CommandContext, clientOf, textOption } from '../command-context.ts'
 import { jsonText, print } from '../terminal.ts'
 
+/** Leaves room for the largest request of a server in UTF-16, and with indentation. */
+const bytesMax = 4 * Limits.batchBytesMax
+
 export async function transactionCommand(context: CommandContext, file = '-'): Promise<void> {
-  const operations = operationsOf(file === '-' ? await text(context.terminal.stdin) : await readFile(file, 'utf8'))
+  const input = file === '-' ? context.terminal.stdin : createReadStream(file)
+  const operations = operationsOf(await readText(input, { name: 'the transaction', code: 'BAD_REQUEST', bytesMax }))
   const idempotencyKey = checkIdempotencyKey(textOption(context, 'idempotencyKey'))
   const results = await clientOf(context)
     .transport()
@@ -39,7 +43,7 @@ function atOperation({ code, message, outcome, extra }: SunwiseError, operation:
 function operationsOf(input: string): OperationOrCheck[] {
   let elements: unknown
   try {
-    elements = JSON.parse(input.replace(/^\ufeff/, ''))
+    elements = JSON.parse(input)
   } catch (cause) {
     throw new SunwiseError('BAD_REQUEST', `The transaction is not JSON: ${(cause as Error).message}`)
   }

@@ -9,13 +9,14 @@
  * ever overwritten.
  */
 
-import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, writeFileSync } from 'node:fs'
 import { isIP } from 'node:net'
 import { join } from 'node:path'
 import type { JsonGeneralName } from '@peculiar/x509'
 import { SunwiseError } from '../../base/errors.ts'
-import { quote } from '../../base/suggestion.ts'
+import { quote, shellWord } from '../../base/suggestion.ts'
 import { certificateDaysDefault } from '../../config.ts'
+import { pemText, readTextSync } from '../../os/text.ts'
 import { type CommandContext, parsedOption, textOption } from '../command-context.ts'
 import { integerFrom } from '../settings.ts'
 import { jsonText, print } from '../terminal.ts'
@@ -59,7 +60,8 @@ function readAuthority(certificatePath: string, keyPath: string): PemPair | unde
   if (!existsSync(certificatePath) && !existsSync(keyPath)) return undefined
   let problem: string | undefined
   try {
-    const authority = { certificate: readFileSync(certificatePath, 'utf8'), key: readFileSync(keyPath, 'utf8') }
+    const read = (path: string): string => readTextSync(path, { ...pemText, name: `"${path}"` })
+    const authority = { certificate: read(certificatePath), key: read(keyPath) }
     problem = authorityProblem(authority)
     if (problem === undefined) return authority
   } catch (error) {
@@ -71,7 +73,7 @@ function readAuthority(certificatePath: string, keyPath: string): PemPair | unde
 
 /** Returns the flags of `start` for the files in a host's directory. */
 function flagsOf(directory: string, isNode: boolean): string {
-  const [cert, key, ca] = ['cert.pem', 'key.pem', 'ca.pem'].map((name) => join(directory, name))
+  const [cert, key, ca] = ['cert.pem', 'key.pem', 'ca.pem'].map((name) => shellWord(join(directory, name)))
   const forClients = `--tls-cert ${cert} --tls-key ${key}`
   return isNode ? `${forClients} --peer-cert ${cert} --peer-key ${key} --peer-ca ${ca}` : forClients
 }
@@ -134,7 +136,7 @@ export async function certCommand(context: CommandContext, ...operands: string[]
     'Copy each directory to its host, and start the server there with flags like these:',
     `  ${certificates[0]!.flags}`,
     'Clients trust the authority with:',
-    `  --ca ${authorityPath}`,
+    `  --ca ${shellWord(authorityPath)}`,
   ]
   const json = { authority: authorityPath, isNewAuthority: existing === undefined, certificates }
   await print(context.terminal.stdout, `${context.output === 'json' ? jsonText(json) : lines.join('\n')}\n`)

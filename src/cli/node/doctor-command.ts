@@ -13,6 +13,7 @@ import { join, resolve } from 'node:path'
 import { json } from 'node:stream/consumers'
 import { reasonOf, type SunwiseError } from '../../base/errors.ts'
 import { messageOf } from '../../base/events.ts'
+import { shellWord } from '../../base/suggestion.ts'
 import { ConfigDefaults } from '../../config.ts'
 import { type ClientSecurity, checkEncryption } from '../../node/client-security.ts'
 import { ControlClient } from '../../node/data-directory/control-socket.ts'
@@ -77,7 +78,7 @@ function checkDirectory(directory: string): Finding {
   checkAccess(path)
   const mode = (stats.mode & 0o777).toString(8)
   if ((stats.mode & 0o022) !== 0) {
-    const advice = `chmod go-w ${path}`
+    const advice = `chmod go-w ${shellWord(path)}`
     return { state: 'warning', detail: `${path} can be changed by other users (mode ${mode})`, advice }
   }
   return { state: 'ok', detail: `${path} (mode ${mode})` }
@@ -98,7 +99,7 @@ function checkContent(directory: string): Finding {
   if (names.length === 0) return { state: 'ok', detail: 'empty' }
   const nodes = devNodeDirectories(directory)
   if (nodes.length > 0) {
-    const advice = `check each node separately: sunwise doctor --data-dir ${nodes[0]}`
+    const advice = `check each node separately: sunwise doctor --data-dir ${shellWord(nodes[0]!)}`
     return { state: 'ok', detail: `the data of ${nodes.length} nodes, created by npm start`, advice }
   }
   if (!names.includes('catalog')) {

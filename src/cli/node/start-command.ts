@@ -233,7 +233,8 @@ export function printExamples(
   const { terminal } = context
   if (printsJson(context)) return
   const bold = (text: string): string => styled(terminal, terminal.stderr, 'bold', text)
-  const authority = authorityOf(context.settings)
+  const authorityFile = authorityOf(context.settings)
+  const authority = authorityFile && shellWord(authorityFile)
   const [curl, ca] = authority === undefined ? ['curl', ''] : [`curl --cacert ${authority}`, ` --ca ${authority}`]
   const endpointOf = (http: string): string => (http === 'http://127.0.0.1:7070' ? '' : ` --endpoint ${http}${ca}`)
   const [write, read] = [endpointOf(writtenAt), endpointOf(readAt)]

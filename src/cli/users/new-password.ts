@@ -1,11 +1,11 @@
 /** Reads a new password. It never comes from an argument, because other users can see those. */
 import { createInterface } from 'node:readline'
 import { SunwiseError } from '../../base/errors.ts'
-import { ConnectionLimits } from '../../config.ts'
+import { readText } from '../../os/text.ts'
 import { checkNewPassword } from '../../server/auth/passwords.ts'
 import type { Terminal } from '../terminal.ts'
 
-/** Asks twice on a terminal. Otherwise reads standard input, without its last line break. */
+/** Asks twice on a terminal. Otherwise reads standard input, without the line breaks at its end. */
 export async function readNewPassword(terminal: Terminal, name: string): Promise<string> {
   return terminal.stdin.isTTY === true ? askTwice(terminal, name) : readPiped(terminal)
 }
@@ -32,17 +32,10 @@ async function askTwice({ stdin, stderr }: Terminal, name: string): Promise<stri
 }
 
 async function readPiped({ stdin }: Terminal): Promise<string> {
-  let bytes = Buffer.alloc(0)
-  for await (const part of stdin) {
-    bytes = Buffer.concat([bytes, Buffer.from(part)])
-    // The check below refuses this length, so an endless input needs no more reading.
-    if (bytes.length > 2 * ConnectionLimits.passwordBytesMax) break
-  }
-  // The decoder removes a byte order mark.
-  const password = new TextDecoder().decode(bytes).replace(/\r?\n$/, '')
+  const text = await readText(stdin, { name: 'the password on standard input', code: 'BAD_REQUEST' })
+  const password = text.replace(/[\r\n]+$/, '')
   if (password === '')
     throw new SunwiseError('BAD_REQUEST', 'Standard input has no password. Pipe one in, or use a terminal')
-  if (password.includes('\ufffd')) throw new SunwiseError('BAD_REQUEST', 'The password must be text in UTF-8')
   checkNewPassword(password)
   return password
 }

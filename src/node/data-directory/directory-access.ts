@@ -5,6 +5,7 @@
 import { accessSync, lstatSync, constants as modes, readdirSync, readFileSync, statSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { SunwiseError } from '../../base/errors.ts'
+import { shellWord } from '../../base/suggestion.ts'
 
 /**
  * Names in a data directory that belong to Sunwise. Others are ignored: a mount point, for example,
@@ -58,11 +59,13 @@ export function accessError(directory: string, path: string, cause: unknown): Su
   const self = userName(ownUid)
   const rights = modeText(mode)
   if (uid === ownUid) {
-    return fail(`its owner, ${self}, may not use "${refused}" (mode ${rights}); run: chmod -R u+rwX "${directory}"`)
+    return fail(
+      `its owner, ${self}, may not use "${refused}" (mode ${rights}); run: chmod -R u+rwX ${shellWord(directory)}`,
+    )
   }
   const isInside = `${resolve(refused)}/`.startsWith(`${resolve(directory)}/`)
   const advice = isInside
-    ? `run as root: chown -R ${self} "${directory}"`
+    ? `run as root: chown -R ${shellWord(self)} ${shellWord(directory)}`
     : `give ${self} access, or use another data directory`
   const who = `"${refused}" belongs to ${userName(uid)} (mode ${rights}), and this process runs as ${self}`
   return fail(`${who}; ${advice}`)
@@ -89,7 +92,7 @@ function whyRefused(path: string): string {
   const refused = refusedParent(resolve(path)) ?? path
   const { uid, mode } = lstatSync(refused)
   const ownUid = process.getuid?.() ?? uid
-  const advice = uid === ownUid ? `Run: chmod -R u+rX "${refused}"` : `Run the command as ${userName(uid)}`
+  const advice = uid === ownUid ? `Run: chmod -R u+rX ${shellWord(refused)}` : `Run the command as ${userName(uid)}`
   return `"${refused}" belongs to ${userName(uid)} (mode ${modeText(mode)}), and this process runs as ${userName(ownUid)}. ${advice}`
 }
 

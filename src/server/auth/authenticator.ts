@@ -13,7 +13,7 @@ import type { UserAdmin } from '../../cluster/topology/users.ts'
 import { ConnectionLimits } from '../../config.ts'
 import { Caller } from './caller.ts'
 import { LoginQueue, type QueuedLogin, sourceOf } from './login-queue.ts'
-import { decoyHash, matchesHash, shareHashLock, withHashLock } from './passwords.ts'
+import { decoyHash, hasOuterSpace, matchesHash, shareHashLock, withHashLock } from './passwords.ts'
 import { signSession, verifySession } from './sessions.ts'
 import { createToken, matchesTokenHash, tokenIdOf } from './tokens.ts'
 import { VerifiedPasswords } from './verified-passwords.ts'
@@ -56,6 +56,8 @@ type Attempt = QueuedLogin & {
   readonly hash: string
   readonly waiters: VerifyCallback[]
 }
+
+export const outerSpaceHint = 'The password that was sent begins or ends with white space'
 
 const refusals = {
   token: 'The token is wrong or was revoked. Use a valid one',
@@ -226,7 +228,8 @@ export class Authenticator {
 
   #reject(attempt: Attempt): void {
     const delayMs = this.#queue.fail(attempt)
-    const error = new SunwiseError('UNAUTHENTICATED', 'The user name or the password is wrong. Check both')
+    const advice = hasOuterSpace(attempt.secret.password) ? outerSpaceHint : 'Check both'
+    const error = new SunwiseError('UNAUTHENTICATED', `The user name or the password is wrong. ${advice}`)
     this.#finish(attempt, (done) => {
       this.#options.onFailure()
       this.#refuse(done, error, delayMs)

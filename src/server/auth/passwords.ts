@@ -88,8 +88,12 @@ export const withSessionSecret = (hash: string): string => `${hash}$${base64Of(r
 
 export const withoutSessionSecret = (hash: string): string => hash.split('$', 5).join('$')
 
+/** Such white space is invisible, and usually comes from a file or from the clipboard. */
+export const hasOuterSpace = (password: string): boolean => password !== password.trim()
+
 /**
- * @throws SunwiseError `BAD_USER` if the password is too short, too long or has control characters
+ * @throws SunwiseError `BAD_USER` if the password is too short or too long, or has control characters
+ *   or white space at an end
  */
 export function checkNewPassword(password: string): void {
   const { passwordCharactersMin: least, passwordBytesMax: most } = ConnectionLimits
@@ -99,6 +103,9 @@ export function checkNewPassword(password: string): void {
   // RFC 7617 forbids control characters, and a lone surrogate has no form in UTF-8.
   if (/[\p{Cc}\p{Cs}]/u.test(password)) {
     throw new SunwiseError('BAD_USER', 'A password must be valid Unicode without control characters')
+  }
+  if (hasOuterSpace(password)) {
+    throw new SunwiseError('BAD_USER', 'A password must not begin or end with white space. Remove it')
   }
 }
 

@@ -177,7 +177,7 @@ test('cluster heal-after shows and sets the time, and refuses one that is out of
   for (const wrong of ['0s', '9s', '31d', '10', 'never']) {
     const { code, terminal } = await stand.run(['cluster', 'heal-after', wrong])
     assert.equal(code, 2, wrong)
-    assert.match(terminal.errorText, /give a duration from 10s to 30d, or off/)
+    assert.match(terminal.errorText, /give off, or a duration with a unit from 10s to 30d/)
   }
   assert.deepEqual(stand.bodies, [
     '/v1/cluster/heal-after {"healAfterMs":5400000}',

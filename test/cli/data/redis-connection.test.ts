@@ -131,8 +131,10 @@ test('A reply may take any time while its bytes arrive, but silence ends the con
 })
 
 test('import reads from another host of a Redis Cluster only if that is allowed, and says so', async (t) => {
-  const other = await startFake(t)
-  const { port } = await startFake(t, cluster('127.0.0.1', other.port))
+  const replies = {}
+  const other = await startFake(t, replies)
+  Object.assign(replies, cluster('127.0.0.1', other.port))
+  const { port } = await startFake(t, replies)
   for (const flags of ['', ' --cluster-hosts 10.0.0.1']) {
     const refused = await importFrom('localhost', port, flags)
     assert.match(refused.errors, /add --cluster-hosts 127\.0\.0\.1 /)

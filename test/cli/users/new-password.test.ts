@@ -21,8 +21,8 @@ function piping(input: Iterable<Buffer>): Promise<string> {
 }
 
 test('readNewPassword() asks twice on a terminal, without echo', async () => {
-  const { terminal, rawModes } = typing('open sesamx\x7fe \ropen sesame \r')
-  assert.equal(await readNewPassword(terminal, 'ada'), 'open sesame ')
+  const { terminal, rawModes } = typing('open sesamx\x7fe\ropen sesame\r')
+  assert.equal(await readNewPassword(terminal, 'ada'), 'open sesame')
   assert.equal(terminal.errorText + terminal.output, 'New password of ada: \nRepeat it: \n')
   assert.deepEqual(rawModes, [true, false])
 })
@@ -37,8 +37,9 @@ test('readNewPassword() refuses a typing error or Ctrl-C, and turns the echo on 
 })
 
 test('readNewPassword() reads one line of standard input', async () => {
-  const bytes = Buffer.from('\ufeff sésame ouvre\r\n')
-  assert.equal(await piping([bytes.subarray(0, 6), bytes.subarray(6)]), ' sésame ouvre')
+  const bytes = Buffer.from('\ufeffsésame ouvre\r\n')
+  assert.equal(await piping([bytes.subarray(0, 6), bytes.subarray(6)]), 'sésame ouvre')
+  await assert.rejects(piping([Buffer.from('open sesame \r\n')]), /white space/)
   await assert.rejects(piping([]), /has no password/)
   await assert.rejects(piping([Buffer.from('first line\nsecond line\n')]), /control characters/)
   await assert.rejects(piping([Buffer.from('sésame ouvre', 'latin1')]), /UTF-8/)

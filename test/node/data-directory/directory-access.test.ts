@@ -94,7 +94,7 @@ test('accessError() reports the owner of the path and the user of this process',
   t.mock.method(process as { getuid: () => number }, 'getuid', () => 123_456)
   assert.match(
     accessError(directory, join(directory, 'log'), refused).message,
-    /log" belongs to .* \(mode 755\), and this process runs as 123456; run as root: chown -R 123456 "/,
+    /log" belongs to .* \(mode 755\), and this process runs as 123456; run as root: chown -R 123456 \//,
   )
   checkAccess(directory)
 })

@@ -8,7 +8,13 @@
  * meant.
  */
 
-import { durationExpected, formatDurationMs, parseDurationMs, parseTimeoutMs } from '../../../base/duration.ts'
+import {
+  durationExpected,
+  formatDurationMs,
+  parseDurationMs,
+  parseTimeoutMs,
+  withSpaces,
+} from '../../../base/duration.ts'
 import { type ErrorCode, SunwiseError } from '../../../base/errors.ts'
 import { quote, suggest } from '../../../base/suggestion.ts'
 import { Limits } from '../../../config.ts'
@@ -171,7 +177,7 @@ const parameterTypes = {
     schema: duration,
     parse: (name, text) => durationMsOf('BAD_TIMEOUT', name, text, Limits.timeoutMsMax, parseTimeoutMs(text)),
   },
-  ttl: { schema: ttl, parse: (_name, text) => parseTtlMs(text) },
+  ttl: { schema: ttl, parse: (_name, text) => parseTtlMs(withSpaces(text)) },
   // Requires 12 or 13 digits. A client that sends seconds instead of milliseconds would otherwise
   // set a time in 1970, and its value would expire at once.
   expiry: epochMs(/^[1-9]\d{11,12}$/, 'BAD_TTL'),

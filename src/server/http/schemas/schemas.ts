@@ -19,7 +19,8 @@ export const base64 = { type: 'string', contentEncoding: 'base64' }
 export const binary = { type: 'string', format: 'binary' }
 export const writeId = { type: 'integer', minimum: 1, maximum: Number.MAX_SAFE_INTEGER } as const
 export const base64url = { type: 'string', pattern: '^[A-Za-z0-9_-]*$' }
-export const duration = { type: 'string', pattern: '^[0-9]{1,15}(\\.[0-9]{1,20})?(ms|s|m|h|d)$' }
+/** Only the form. `parseDurationMs` knows the units. */
+export const duration = { type: 'string', pattern: '^([0-9]{1,16}(\\.[0-9]{1,20})? ?[A-Za-z]{1,12} ?){1,6}$' }
 export const ttl = { anyOf: [duration, { const: 'none' }] }
 export const positiveInteger = {
   type: 'integer',

@@ -5,6 +5,7 @@ import { integerOf, syntaxError, wrongArity } from '../../../model/redis/argumen
 import type { Args } from '../../../model/redis/command.ts'
 import { mapOf, ok, Refusal, type Reply, status } from '../../../model/redis/reply.ts'
 import type { Secret } from '../../auth/authenticator.ts'
+import { outerSpaceHint } from '../../auth/authenticator.ts'
 import { tokenIdOf } from '../../auth/tokens.ts'
 import { reasonsNotReady } from '../../services.ts'
 import type { RedisClient, ServerCommand } from '../client.ts'
@@ -28,7 +29,8 @@ async function logIn(client: RedisClient, name: string, password: string): Promi
     await client.logIn(secretOf(name, password))
   } catch (thrown) {
     if (!(thrown instanceof SunwiseError) || thrown.code !== 'UNAUTHENTICATED') throw thrown
-    throw new Refusal('WRONGPASS invalid username-password pair or user is disabled.')
+    const hint = thrown.message.endsWith(outerSpaceHint) ? ` ${outerSpaceHint}` : ''
+    throw new Refusal(`WRONGPASS invalid username-password pair or user is disabled.${hint}`)
   }
 }
 

@@ -304,7 +304,7 @@ testEveryPath('Out-of-range parameters are refused with specific codes and write
     assert.equal((await harness.call('PUT', `/v1/kv/default/k?timeout=${timeout}`, { body: 'v' })).status, 204, timeout)
   }
   const bare = await harness.json('PUT', '/v1/kv/default/k?ttl=5', { body: 'v' })
-  assert.match(String(bare['detail']), /such as 5s$/)
+  assert.match(String(bare['detail']), /such as 5s for seconds or 5ms for milliseconds$/)
   const misspelt = await harness.json('PUT', '/v1/kv/default/k?tll=5', { body: 'v' })
   assert.match(String(misspelt['detail']), /did you mean 'ttl'\?/)
 })
