@@ -97,12 +97,14 @@ test('A huge or endless file is refused before it fills the memory (slow)', asyn
 })
 
 test('A new password has no white space at an end, and a failed login with one says so (slow)', async (t) => {
-  const guarded = await startRedisServer()
+  const dataDir = temporaryDirectory()
+  const guarded = await startRedisServer({ directory: dataDir })
   t.after(() => guarded.close())
   const at = { ...environment, SUNWISE_ENDPOINT: `http://127.0.0.1:${guarded.address.port}` }
+  const add = `user add ada --role admin --data-dir ${dataDir}`
   for (const password of [' open sesame', 'open sesame ', 'open sesame\u00a0'])
-    assert.match((await sunwise('user add ada --role admin', password, at)).errors, /not begin or end with white space/)
-  await succeed('user add ada --role admin', marked('open sesame\r\n')[1], at)
+    assert.match((await sunwise(add, password, at)).errors, /not begin or end with white space/)
+  await succeed(add, marked('open sesame\r\n')[1], at)
   const logIn = (password: string) =>
     sunwise('user list', '', { ...at, SUNWISE_USER: 'ada', SUNWISE_PASSWORD: password })
   assert.match((await logIn('open sesame ')).errors, /is wrong\. The password that was sent begins or ends with white/)

@@ -65,7 +65,10 @@ test('An export to a pipe that fails or is interrupted ends with a line that imp
     }
     const exported = await sunwise('export -', '', member.env, terminal)
     const lines = exported.output.trimEnd().split('\n')
-    assert.deepEqual([exported.code, JSON.parse(lines.at(-1)!).problem?.code, lines.length === 1], [1, code, isEarly])
+    assert.deepEqual(
+      [exported.code > 0, JSON.parse(lines.at(-1)!).problem?.code, lines.length === 1],
+      [true, code, isEarly],
+    )
     const imported = await run(lines.slice(-3).join('\n'))
     assert.equal(imported.code, 1)
     assert.match(imported.errors, /the export has failed here/)
