@@ -120,7 +120,7 @@ testEveryPath('An operation with a bad field fails alone and says why', async (s
     [{ op: 'put', key: 'a', value: '\udc00' }, 422, 'UNPROCESSABLE'],
     [{ op: 'put', key: 'a', value: 'v', ttl: '0s' }, 400, 'BAD_TTL'],
     [{ op: 'put', key: 'a', value: 'v', ttl: 5 }, 400, 'BAD_TTL'],
-    [{ op: 'put', key: 'a', value: 'v', ttl: '5 s' }, 400, 'BAD_TTL'],
+    [{ op: 'put', key: 'a', value: 'v', ttl: '5M' }, 400, 'BAD_TTL'],
     [{ op: 'put', key: 'a', value: 'v', context: '!' }, 400, 'BAD_CONTEXT'],
     [{ op: 'put', key: 'a', value: 'v', contentType: 'a\nb' }, 400, 'BAD_REQUEST'],
     [{ op: 'put', key: 'a', value: 'v', ifMatch: 5 }, 422, 'UNPROCESSABLE'],
