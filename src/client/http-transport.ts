@@ -183,12 +183,14 @@ export class HttpTransport implements Transport {
 
   /**
    * Reads the only key of a transaction. A get is just as atomic, and can share a connection. Returns
-   * undefined for a wrong key or kind of bucket, so that the transaction gets its own error.
+   * undefined for a wrong key or kind of bucket, so that the transaction gets its own error. It also
+   * does if a proxy has removed the ETag, which a transaction has in its body.
    */
   async #linearizableGet(key: Key, limits: RequestLimits): Promise<KeyResponse | undefined> {
     try {
       const found = await this.get(key, { ...limits, r: 'quorum' }, unchanged)
-      return found.receipt.linearizable === true ? found : undefined
+      const hasVersion = found.values.length === 0 || found.etag !== undefined
+      return found.receipt.linearizable === true && hasVersion ? found : undefined
     } catch (error) {
       if (error instanceof SunwiseError && error.code === 'BAD_KEY') return undefined
       throw error

@@ -526,6 +526,39 @@ test('Hundreds of concurrent merges of one key all succeed with few retries (slo
   assert.ok(merges < 2 * count, `${merges} merges`)
 })
 
+test('Behind a proxy that removes ETags, a transaction loses no write, and an update is refused', async () => {
+  await using fixture = await Fixture.startStrong(1)
+  const bucket = ofAnyKind(fixture.client)
+  fixture.set('counter', '1')
+  fixture.intercept(({ method }, response) => {
+    if (method !== 'GET') return false
+    const receipt = JSON.stringify({
+      acks: 1,
+      replicas: 1,
+      degraded: false,
+      durable: true,
+      epoch: 1,
+      linearizable: true,
+    })
+    response.writeHead(200, { 'sunwise-receipt': receipt }).end('1')
+    return true
+  })
+  const seen: string[] = []
+  await bucket.transaction(async (tx) => {
+    const text = (await tx.get('counter'))!.text()
+    if (seen.push(text) === 1) fixture.set('counter', '2')
+    tx.put('counter', `${text}0`)
+  })
+  assert.deepEqual(seen, ['1', '2'])
+  await rejectsWith(
+    bucket.update('counter', () => 'blind'),
+    'BAD_CONFIG',
+    'none',
+  )
+  fixture.intercept(undefined)
+  assert.equal((await bucket.get('counter'))?.text(), '20')
+})
+
 test('Waiting updates of one key share their requests, and all start again after a conflict (slow)', async () => {
   await using fixture = await Fixture.startStrong(1)
   let hasConflicted = false

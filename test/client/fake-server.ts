@@ -230,7 +230,7 @@ export class FakeServer {
     if ((ifMatch !== undefined && String(ifMatch) !== etag) || (ifNoneMatch === '*' && etag !== undefined)) {
       return FakeServer.problem(response, 'PRECONDITION_FAILED', { etag })
     }
-    const reported = { receipt }
+    const reported = { receipt: this.isStrong ? { ...receipt, linearizable: true } : receipt }
     const results = operations.map((row): Row => {
       const key =
         row['key64'] === undefined ? Buffer.from(String(row['key'])) : Buffer.from(String(row['key64']), 'base64url')

@@ -1,4 +1,5 @@
 /** Turns the new value of a key into a write that keeps its expiry, and applies only to what was read. */
+import { SunwiseError } from '../../../base/errors.ts'
 import { lastExpiryOf } from '../../../base/key-state.ts'
 import { DefaultType } from '../../../model/versions/content-types.ts'
 import type { LongIntegers } from '../long-integers.ts'
@@ -31,10 +32,13 @@ export type UpdateKeyState = {
 
 export const emptyState: UpdateKeyState = { values: [], expiry: {}, guard: {} }
 
+/** @throws BAD_CONFIG if the read lacks its ETag, because the write would then have no condition */
 export function stateOf({ receipt, values, etag, context }: FoundValues): UpdateKeyState {
   const expiry = latestExpiryOf(values)
   if (receipt.linearizable === undefined) return { values, expiry, guard: { context: textOfContext(context) } }
-  return { values, expiry, guard: values.length === 0 ? { ifNoneMatch: '*' } : { ifMatch: etag! } }
+  if (values.length === 0) return { values, expiry, guard: { ifNoneMatch: '*' } }
+  if (etag === undefined) throw new SunwiseError('BAD_CONFIG', 'The response has no ETag; let the proxy pass it')
+  return { values, expiry, guard: { ifMatch: etag } }
 }
 
 /** What a function has seen of a key. `winner` is the first of its values. */
