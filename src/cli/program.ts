@@ -419,6 +419,7 @@ export function buildProgram(terminal: Terminal, machinery: Machinery, done: (co
       'restore although the store has keys: replace those of the backup, and delete those that its increment deletes',
     )
     .option('--no-users', 'leave out users and tokens')
+    .option('--salvage', 'restore the intact parts of a damaged backup, name what is lost, and then exit with 1')
   addOffline(
     'export <path> <bucket>',
     `print one bucket of a backup in the format of "export". ${paths}`,

@@ -79,16 +79,15 @@ export const bugs: readonly Bug[] = [
   {
     name: 'removes a full backup before its increments',
     patch: {
-      file: directory,
-      find: 'for (const backup of backups.toReversed()) {',
-      replace:
-        'for (const backup of backups) { if (backup.number < oldestKept && !needed.has(backup.number)) await remove(pathOf(directory, backup.number), () => {});',
+      file: 'src/cli/backup/backup-retention.ts',
+      find: 'for (const backup of surplus.toReversed()) {',
+      replace: 'for (const backup of surplus) { for (const { number } of surplus) gone.add(number);',
     },
     test: inDirectory('A kill at any point leaves no increment without its full backup'),
   },
   {
     name: 'removes the full backup of an increment that is being written',
-    patch: { file: directory, find: '[partPattern, backupPattern]', replace: '[backupPattern]' },
+    patch: { file: directory, find: 'add(join(directory, name), undefined)', replace: ';' },
     test: inDirectory('An increment and a command that prunes its full backup leave no increment alone, in any order'),
   },
   {
@@ -101,7 +100,11 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'builds on a full backup without reading it',
-    patch: { file: addBackup, find: 'await verify(fileOf(directory, number), full.manifest)', replace: ';' },
+    patch: {
+      file: addBackup,
+      find: 'await recordCheck(fullFile, verify(fullFile, full.manifest), note)',
+      replace: ';',
+    },
     test: manyNights('a backup that has succeeded restores what the store held'),
   },
   {
@@ -112,6 +115,11 @@ export const bugs: readonly Bug[] = [
       replace: 'if (false) await verify(fileIn(part), manifest)',
     },
     test: manyNights('a backup that could be restored still can, or a newer one'),
+  },
+  {
+    name: 'checks backups in the page cache',
+    patch: { file: 'src/cli/backup/device-stream.ts', find: 'constants.O_DIRECT !== undefined', replace: 'false' },
+    test: manyNights('a backup that has succeeded restores what the store held'),
   },
   {
     name: 'removes older backups without being asked to',

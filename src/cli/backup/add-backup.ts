@@ -21,14 +21,20 @@ import {
   isRemovable,
   keepAlive,
   type ListedBackup,
-  markDamaged,
-  pruneBackups,
   readBackups,
+  recordCheck,
   type UsableBackup,
 } from './backup-directory.ts'
 import type { Manifest } from './backup-format.ts'
+import { pruneBackups } from './backup-retention.ts'
 import { StoreBackup } from './create-backup.ts'
 import { verifyChecksums } from './verify-backup.ts'
+
+/**
+ * A full backup is due at this age, so that one damaged file cannot spoil a month of backups. It is
+ * half a day less than a week, so that a nightly job keeps its weekday even if it starts late once.
+ */
+const fullAgeMsMax = 6.5 * 24 * 3_600_000
 
 /** The flags `--keep`, `--incremental` and `--full`. */
 export type WantedBackup = {
@@ -77,10 +83,9 @@ export async function addBackup(
       )
   }
 
-  const write = async (part: string) => {
+  const write = async (part: string, mayBeIncrement: boolean) => {
     using _ = keepAlive(part)
-    const { base, whyFull } =
-      isIncremental && !isFull ? await chooseBase(directory, backups, part, verify, note) : ({} as Choice)
+    const { base, whyFull } = mayBeIncrement ? await chooseBase(directory, backups, part, verify, note) : ({} as Choice)
     if (whyFull !== undefined) note(`making a full backup, because ${whyFull}`)
     using since = base?.since
     using inventory = (isIncremental || isFull) && !base ? new InventoryWriter(inventoryIn(part)) : undefined
@@ -102,11 +107,25 @@ export async function addBackup(
       `${advice}. Add space, or delete the oldest yourself`,
     )
   }
-  const part = await beginBackup(directory, note).catch(failed)
-  const added = await write(part).catch(async (error: unknown) => {
-    await rm(part, { recursive: true, force: true })
-    return failed(error)
-  })
+  const add = async (mayBeIncrement: boolean) => {
+    const part = await beginBackup(directory, note).catch(failed)
+    return await write(part, mayBeIncrement).catch(async (error: unknown) => {
+      await rm(part, { recursive: true, force: true })
+      return failed(error)
+    })
+  }
+  const renew = (old: number) => {
+    note(`making a full backup, because backup ${old} is a week old`)
+    return add(false).catch((error: unknown) => {
+      if (!(error instanceof SunwiseError) || error.code !== 'DISK_FULL') throw error
+      const risk = `Damage to backup ${old} would spoil all later ones, so add space or lower --keep`
+      note(`warning: the weekly full backup does not fit into "${directory}", so trying an increment. ${risk}`)
+      return add(true)
+    })
+  }
+  const mayBeIncrement = isIncremental && !isFull
+  const old = mayBeIncrement ? dueOnlyByAge(backups, start.header.createdMs) : undefined
+  const added = await (old === undefined ? add(mayBeIncrement) : renew(old))
   if (keep === undefined) return { ...added, removed: [] }
   const retention = { keep, number: added.number, storeId }
   const removed = await pruneBackups(directory, retention, note).catch((error: unknown) => {
@@ -123,14 +142,13 @@ async function chooseBase(
   verify: (file: string, manifest: Manifest) => Promise<void>,
   note: (line: string) => void,
 ): Promise<Choice> {
-  const full = backups.findLast((backup) => 'error' in backup || backup.number === backup.full)
+  const full = latestFullOf(backups)
   if (full === undefined) return { whyFull: 'the directory has none' }
   const { number } = full
-  // It may be the latest full backup.
   if ('error' in full) return { whyFull: `backup ${number} is unusable` }
   if (isFullDue(full, backups.at(-1) as UsableBackup))
     return { whyFull: `the increments of backup ${number} have reached its size` }
-  const file = inventoryOf(directory, number)
+  const [file, fullFile] = [inventoryOf(directory, number), fileOf(directory, number)]
   let isInventoryUsable = false
   const open = async (): Promise<InventoryReader> => {
     using held = new DisposableStack()
@@ -138,7 +156,7 @@ async function chooseBase(
     if (since.trailer.backup !== full.manifest.checksum)
       throw unusableInventory(file, 'it is of another backup', 'Make a full backup')
     isInventoryUsable = true
-    await verify(fileOf(directory, number), full.manifest)
+    await recordCheck(fullFile, verify(fullFile, full.manifest), note)
     held.move()
     return since
   }
@@ -154,10 +172,20 @@ async function chooseBase(
           : `backup ${number} has no inventory`,
       }
     note(`warning: backup ${number} and its increments cannot be restored. ${reasonOf(error)}`)
-    // The new backup matters more than the mark.
-    await markDamaged(directory, number).catch((cause) => note(`warning: --keep will count them: ${reasonOf(cause)}`))
     return { whyFull: `backup ${number} is damaged` }
   }
+}
+
+/** An unusable backup may be the latest full one. */
+const latestFullOf = (backups: readonly ListedBackup[]): ListedBackup | undefined =>
+  backups.findLast((backup) => 'error' in backup || backup.number === backup.full)
+
+/** Returns the number of the latest full backup if it is too old, but an increment would otherwise pay. */
+function dueOnlyByAge(backups: readonly ListedBackup[], nowMs: number): number | undefined {
+  const full = latestFullOf(backups)
+  if (full === undefined || 'error' in full || isFullDue(full, backups.at(-1) as UsableBackup)) return undefined
+  // A backup from a clock that was far ahead would otherwise never become old.
+  return Math.abs(nowMs - full.manifest.createdMs) >= fullAgeMsMax ? full.number : undefined
 }
 
 /**

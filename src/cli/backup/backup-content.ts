@@ -12,7 +12,8 @@ import { statSync } from 'node:fs'
 import { ByteWriter } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { EntryReader } from '../../engine/storage/page-entries.ts'
-import type { Terminal } from '../terminal.ts'
+import { note, type Terminal } from '../terminal.ts'
+import { recordCheck } from './backup-directory.ts'
 import { type BackupHeader, type BucketSettings, kindOf, type Manifest } from './backup-format.ts'
 import { damaged } from './backup-frame-reader.ts'
 import { BackupReader, readManifest } from './backup-reader.ts'
@@ -52,9 +53,18 @@ export type ContentOptions = {
   readonly withDeletions: boolean
 }
 
+/** What a restore reads. `losses` names what the backup has lost, and is known once `sections` has ended. */
+export type RestoredContent = Disposable &
+  Pick<BackupContent, 'header' | 'manifest' | 'bytes' | 'sizeOfFiles' | 'peekManifest' | 'verify' | 'sections'> & {
+    losses?(): string[]
+  }
+
 type Increment = VerifiedBackup & { readonly reader: BackupReader }
 
-const sameBucketIn = (buckets: readonly BucketSettings[], settings: BucketSettings): BucketSettings | undefined =>
+export const sameBucketIn = (
+  buckets: readonly BucketSettings[],
+  settings: BucketSettings,
+): BucketSettings | undefined =>
   buckets.find((other) => other.name === settings.name && kindOf(other) === kindOf(settings))
 
 /** All methods throw the errors of `BackupReader`, or CONFLICT if the full backup and the increment are no pair. */
@@ -107,10 +117,14 @@ export class BackupContent {
 
   /** Reads all that is in files, and returns its manifests. With an increment, this must come before `sections`. */
   async verify(terminal: Terminal): Promise<Manifest[]> {
-    const { file, incrementFile } = this.#source
+    const { number, file, incrementFile } = this.#source
     const verified: VerifiedBackup[] = []
-    for (const each of [file, incrementFile])
-      if (each !== undefined) verified.push(...(await verifyFile(terminal, each)))
+    for (const each of [file, incrementFile].filter((each) => each !== undefined)) {
+      const check = verifyFile(terminal, each)
+      verified.push(
+        ...(await (number === undefined ? check : recordCheck(each, check, (line) => note(terminal, line)))),
+      )
+    }
     if (file !== undefined) {
       checkPair(verified)
       this.#verifiedFull = verified[0]
@@ -178,7 +192,7 @@ async function* bucketsOf({ reader, manifest, discarded }: Increment, bucket: st
     throw damaged(reader.where, 'it has changed while it was read')
 }
 
-async function* filterRows(
+export async function* filterRows(
   pages: AsyncIterable<Uint8Array>,
   isKept: (row: EntryReader) => boolean,
 ): AsyncGenerator<Uint8Array, void> {

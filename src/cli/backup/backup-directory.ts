@@ -5,7 +5,7 @@
  *     backup-000001/
  *       backup.sunwise        the stream of backup-format.ts
  *       inventory             of a full backup that increments may build on
- *       damaged               an empty file, once a command has found damage: `--keep` must not count it
+ *       damaged               an empty file, from a check that finds damage until one that finds none
  *     backup-000002/
  *       backup.sunwise        an increment
  *       needs-backup-000001   an empty file, which keeps that full backup from being removed
@@ -30,28 +30,34 @@ import { reasonOf, SunwiseError } from '../../base/errors.ts'
 import { existsReadable } from '../../node/data-directory/directory-access.ts'
 import { inheritOwner } from '../../os/disk/file-owner.ts'
 import { existingParent, makeDirectories, syncDirectory } from '../../os/disk/make-directory.ts'
-import type { Manifest } from './backup-format.ts'
-import { damaged } from './backup-frame-reader.ts'
+import type { BackupHeader, Manifest } from './backup-format.ts'
+import { damaged, isDamage } from './backup-frame-reader.ts'
 import { readHeaderOf, readManifest } from './backup-reader.ts'
 
 const backupPattern = /^backup-(\d{6,9})$/
+const needsPattern = /^needs-backup-(\d{6,9})$/
 const partPattern = /^[0-9a-f]{16}\.part$/
 /** An unfinished backup that has not changed for this long was left by a process that was killed. */
 const abandonedMs = 10 * 60_000
 const directoryMode = 0o700
 const inventoryName = 'inventory'
 
-/** `storeId` is undefined if the backup cannot be opened. */
-type Listed = { readonly number: number; readonly storeId: string | undefined }
+/** `storeId` and `createdMs` are undefined if the backup cannot be opened. */
+type Listed = { readonly number: number; readonly storeId: string | undefined; readonly createdMs: number | undefined }
 
-/** `full` is the number of the full backup that an increment builds on. A full backup has its own. */
-export type UsableBackup = Listed & { readonly full: number; readonly manifest: Manifest }
+export type UsableBackup = Listed & {
+  /** The number of the full backup that an increment builds on. A full backup has its own. */
+  readonly full: number
+  readonly manifest: Manifest
+  /** This backup or its full backup, if a check has found damage between the two ends of that file. */
+  readonly damagedNumber: number | undefined
+}
 
 /** A backup in a directory, or the reason why it is unusable. */
 export type ListedBackup = UsableBackup | (Listed & { readonly error: SunwiseError })
 
 /** Receives a line for the operator. */
-type Note = (line: string) => void
+export type Note = (line: string) => void
 
 const pathOf = (directory: string, number: number): string =>
   join(directory, `backup-${String(number).padStart(6, '0')}`)
@@ -62,7 +68,7 @@ export const fileIn = (path: string): string => join(path, 'backup.sunwise')
 export const fileOf = (directory: string, number: number): string => fileIn(pathOf(directory, number))
 export const inventoryIn = (path: string): string => join(path, inventoryName)
 export const inventoryOf = (directory: string, number: number): string => inventoryIn(pathOf(directory, number))
-const damagedFileOf = (directory: string, number: number): string => join(pathOf(directory, number), 'damaged')
+const damageMarkOf = (file: string): string => join(dirname(file), 'damaged')
 const needsFileIn = (path: string, full: number): string => join(path, `needs-${basename(pathOf('', full))}`)
 
 /** Returns the numbers of the backups in a directory, oldest first. */
@@ -83,27 +89,28 @@ export async function readBackups(directory: string): Promise<ListedBackup[]> {
   const numbersByChecksum = new Map<string, number>()
   for (const number of backupNumbers(directory)) {
     const file = fileOf(directory, number)
-    let storeId: string | undefined
+    let header: BackupHeader | undefined
     try {
       if (!existsReadable(file)) throw damaged(`"${file}"`, 'it is missing')
-      const header = await readHeaderOf(file)
-      storeId = header.storeId
+      header = await readHeaderOf(file)
       const manifest = await readManifest(file)
       const full = header.base === undefined ? number : numbersByChecksum.get(header.base)
       if (full === undefined) throw lacksFullBackup(file)
       numbersByChecksum.set(manifest.checksum, number)
-      backups.push({ number, storeId, full, manifest })
+      const damagedNumber = [number, full].find((each) => existsSync(damageMarkOf(fileOf(directory, each))))
+      backups.push({ number, storeId: header.storeId, createdMs: header.createdMs, full, manifest, damagedNumber })
     } catch (error) {
       if (wasRemoved(directory, number)) continue
       if (!(error instanceof SunwiseError)) throw error
-      backups.push({ number, storeId, error })
+      backups.push({ number, storeId: header?.storeId, createdMs: header?.createdMs, error })
     }
   }
   return backups
 }
 
 /** Whether another command has removed a backup since it was listed. */
-export const wasRemoved = (directory: string, number: number): boolean => !backupNumbers(directory).includes(number)
+export const wasRemoved = (directory: string, number: number): boolean =>
+  lstatSync(pathOf(directory, number), { throwIfNoEntry: false }) === undefined
 
 /** Returns the directory for the file of a new backup. Removes what killed commands have left. */
 export async function beginBackup(directory: string, note: Note): Promise<string> {
@@ -163,47 +170,27 @@ export async function completeBackup(part: string): Promise<number> {
   return number
 }
 
-/** Later commands do not read this full backup again, and would count it and its increments as good ones. */
-export async function markDamaged(directory: string, full: number): Promise<void> {
-  await writeFile(damagedFileOf(directory, full), '')
-}
-
-export type Retention = {
-  readonly keep: number
-  /** The new backup. */
-  readonly number: number
-  readonly storeId: string
-}
-
 /**
- * Removes each backup that `keep` usable ones follow, except the full backups that increments need,
- * and the latest full backup, on which the next increment builds. Returns their numbers.
+ * Waits for a check of a whole file in a directory of backups, and records its result. `list` and
+ * `--keep` read only the ends of each file, and would otherwise take a damaged one for good.
  */
-export async function pruneBackups(directory: string, retention: Retention, note: Note): Promise<number[]> {
-  const { keep, storeId } = retention
-  const backups = await readBackups(directory)
-  const usable = backups
-    .filter((backup) => 'manifest' in backup)
-    .filter((backup) => backup.storeId === storeId && !existsSync(damagedFileOf(directory, backup.full)))
-  if (usable.length < keep) return []
-  const newest = usable.slice(-keep)
-  const oldestKept = Math.min(newest[0]!.number, retention.number)
-  const latestFull = usable.findLast(({ number, full }) => number === full)?.number
-  const needed = new Set([latestFull, ...newest.map(({ full }) => full)])
-  const removed: number[] = []
-  for (const backup of backups.toReversed()) {
-    const { number } = backup
-    if (number >= oldestKept || needed.has(number) || !isRemovable(directory, backup, storeId)) continue
-    await rm(inventoryOf(directory, number), { force: true })
-    if (isNeeded(directory, number)) continue
-    const what =
-      'manifest' in backup ? ` of ${new Date(backup.manifest.createdMs).toISOString()}` : ', which was unusable'
-    await remove(pathOf(directory, number), () => {
-      removed.unshift(number)
-      note(`removed backup ${number}${what} (--keep ${keep})`)
-    })
+export async function recordCheck<Result>(file: string, check: Promise<Result>, note: Note): Promise<Result> {
+  const mark = damageMarkOf(file)
+  const record = async (isDamaged: boolean): Promise<void> => {
+    if (existsSync(mark) === isDamaged) return
+    // The disk may be full or read-only, and the command matters more than the mark.
+    await (isDamaged ? writeFile(mark, '') : rm(mark, { force: true })).catch((cause: unknown) =>
+      note(`warning: "backup list" and --keep will not know the result of this check: ${reasonOf(cause)}`),
+    )
   }
-  return removed
+  try {
+    const result = await check
+    await record(false)
+    return result
+  } catch (error) {
+    if (isDamage(error)) await record(true)
+    throw error
+  }
 }
 
 /**
@@ -220,12 +207,38 @@ export function isRemovable(directory: string, backup: ListedBackup, storeId: st
   }
 }
 
-/** Looks at the parts first, because a part may get its number meanwhile. */
-function isNeeded(directory: string, full: number): boolean {
-  return [partPattern, backupPattern].some((pattern) =>
-    readdirSync(directory).some((name) => pattern.test(name) && existsSync(needsFileIn(join(directory, name), full))),
-  )
+/** Returns the numbers in the files `needs-` of a backup or a part. */
+function neededBy(path: string): number[] {
+  try {
+    return readdirSync(path).flatMap((name) => Number(needsPattern.exec(name)?.[1]) || [])
+  } catch {
+    // It has just been renamed or removed, or belongs to another user.
+    return []
+  }
 }
+
+/** Returns the number of the full backup that an increment was built on, even if that is damaged. */
+export const recordedFullOf = (directory: string, number: number): number | undefined =>
+  neededBy(pathOf(directory, number))[0]
+
+/** Returns the numbers of the increments of each full backup. An increment that is being written has none yet. */
+export function dependentsByBackup(directory: string): Map<number, (number | undefined)[]> {
+  const dependents = new Map<number, (number | undefined)[]>()
+  const add = (path: string, number: number | undefined): void => {
+    for (const full of neededBy(path)) {
+      if (!dependents.has(full)) dependents.set(full, [])
+      dependents.get(full)!.push(number)
+    }
+  }
+  // Look at the parts first, because a part may get its number meanwhile.
+  for (const name of readdirSync(directory)) if (partPattern.test(name)) add(join(directory, name), undefined)
+  for (const number of backupNumbers(directory)) add(pathOf(directory, number), number)
+  return dependents
+}
+
+/** See `remove`. */
+export const removeBackup = (directory: string, number: number, onRemoved: () => void): Promise<void> =>
+  remove(pathOf(directory, number), onRemoved)
 
 /** Calls `onRemoved` as soon as the path is gone. Does nothing if another command has just removed it. */
 async function remove(path: string, onRemoved: () => void): Promise<void> {

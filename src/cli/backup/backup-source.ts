@@ -1,11 +1,15 @@
 /** Finds the backup that a command reads: on standard input, in a file, or in a directory of backups. */
 import { existsSync, statSync } from 'node:fs'
 import { SunwiseError } from '../../base/errors.ts'
+import { shellWord } from '../../base/suggestion.ts'
+import { hasRestoreMark } from '../../model/restore-mark.ts'
 import { existsReadable } from '../../node/data-directory/directory-access.ts'
 import { type CommandContext, parsedOption, textOption } from '../command-context.ts'
 import { integerFrom } from '../settings.ts'
-import { fileIn, fileOf, type ListedBackup, readBackups } from './backup-directory.ts'
+import { fileIn, fileOf, type ListedBackup, readBackups, recordedFullOf } from './backup-directory.ts'
+import { isDamage } from './backup-frame-reader.ts'
 import { BackupReader, readHeaderOf } from './backup-reader.ts'
+import { listingOf } from './backup-summary.ts'
 
 export type BackupSource = {
   /** Only a backup in a directory has one. */
@@ -19,6 +23,8 @@ export type BackupSource = {
 }
 
 const badConfig = (message: string): SunwiseError => new SunwiseError('BAD_CONFIG', message)
+
+export const isSalvage = ({ options }: CommandContext): boolean => options['salvage'] === true
 
 /** A path that does not exist counts as an empty directory. @throws BAD_CONFIG if a flag does not fit the path */
 export function isDirectoryOfBackups(context: CommandContext, path: string): boolean {
@@ -39,12 +45,43 @@ export async function chooseBackups(context: CommandContext, directory: string):
   throw badConfig(`There is no backup${wanted === undefined ? '' : ` ${wanted}`} in "${directory}"${advice}`)
 }
 
-/** In a directory, chooses the backup of --number, or the latest one. @throws BAD_CONFIG, or why that is unusable */
+/** The number of backups that an error offers to choose from. */
+const choicesShown = 10
+
+/** Returns why the backup with the highest number may not be the one that the user wants, or undefined. */
+function doubtAbout(backups: readonly ListedBackup[], newest: ListedBackup): string | undefined {
+  const last = backups.at(-1)!
+  if (new Set(backups.flatMap(({ storeId }) => storeId ?? [])).size > 1) return 'it has backups of several stores'
+  if (last.createdMs !== undefined && newest !== last)
+    return `backup ${last.number} has the highest number, but backup ${newest.number} has the latest time`
+  if ('manifest' in last && hasRestoreMark(last.manifest.buckets.map(({ settings }) => settings)))
+    return `backup ${last.number} was made during an unfinished restore`
+  return undefined
+}
+
+/** Returns the backup of --number, or the latest one. @throws BAD_CONFIG if there is none, or a doubt which it is */
+async function chooseBackup(context: CommandContext, directory: string): Promise<ListedBackup> {
+  const backups = await chooseBackups(context, directory)
+  const last = backups.at(-1)!
+  const byTime = backups.toSorted((a, b) => (a.createdMs ?? 0) - (b.createdMs ?? 0))
+  const doubt = textOption(context, 'number') === undefined ? doubtAbout(backups, byTime.at(-1)!) : undefined
+  if (doubt === undefined) return last
+  const latestOfStores = new Map(byTime.map((backup) => [backup.storeId, backup]))
+  const shown = new Set([last, ...latestOfStores.values(), ...byTime.slice(-choicesShown)])
+  const choices = byTime
+    .filter((backup) => shown.has(backup))
+    .map((backup) => `  --number ${listingOf(backup).line}; store ${backup.storeId ?? 'unknown'}\n`)
+  const all = `"sunwise backup list ${shellWord(directory)}" shows all`
+  throw badConfig(`Cannot choose a backup in "${directory}": ${doubt}. Add one of these:\n${choices.join('')}${all}`)
+}
+
+/** In a directory, uses `chooseBackup`. @throws BAD_CONFIG, or why the backup is unusable */
 export async function backupSourceOf(context: CommandContext, path: string): Promise<BackupSource> {
   if (isDirectoryOfBackups(context, path)) {
-    const backup = (await chooseBackups(context, path)).at(-1)!
-    if ('error' in backup) throw backup.error
-    const { number, full } = backup
+    const backup = await chooseBackup(context, path)
+    if ('error' in backup && !isSalvage(context)) throw backup.error
+    const { number } = backup
+    const full = 'error' in backup ? (recordedFullOf(path, number) ?? number) : backup.full
     const file = fileOf(path, full)
     const incrementFile = number === full ? undefined : fileOf(path, number)
     return { number, file, open: () => BackupReader.openFile(file), incrementFile }
@@ -64,7 +101,10 @@ async function incrementFileOf(context: CommandContext): Promise<string | undefi
   if (file !== '-' && !existsReadable(file)) throw refuse('it does not exist. Name the file of the increment')
   if (file === '-' || !statSync(file).isFile())
     throw refuse('it is not a regular file, but is read several times. Save the increment as a file')
-  if ((await readHeaderOf(file)).base !== undefined) return file
+  const header = await readHeaderOf(file).catch((error: unknown) => {
+    if (!isSalvage(context) || !isDamage(error)) throw error
+  })
+  if (!header || header.base !== undefined) return file
   throw refuse('it is a full backup. Name it as the path, and only an increment here')
 }
 
@@ -73,6 +113,10 @@ export async function openFullBackup(source: BackupSource): Promise<BackupReader
   const reader = await source.open()
   if (reader.header.base === undefined) return reader
   reader[Symbol.dispose]()
+  throw onlyIncrement(reader.where)
+}
+
+export function onlyIncrement(where: string): SunwiseError {
   const advice = 'Name its full backup as the path, and the increment with --increment'
-  throw new SunwiseError('CONFLICT', `Cannot use the backup ${reader.where}: it is only an increment. ${advice}`)
+  return new SunwiseError('CONFLICT', `Cannot use the backup ${where}: it is only an increment. ${advice}`)
 }

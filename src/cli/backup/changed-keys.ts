@@ -24,7 +24,7 @@ export class ChangedKeys {
   #keys: InventoryReader | undefined
 
   /** Reads the rows of the increment. Call it once, before `finderOf`. @throws DISK_FULL, DIRECTORY_UNUSABLE */
-  async collect(buckets: AsyncIterable<BucketRows>): Promise<void> {
+  async collect(buckets: AsyncIterable<BucketRows> | Iterable<BucketRows>): Promise<void> {
     try {
       this.#directory = mkdtempSync(join(tmpdir(), 'sunwise-'))
       const file = join(this.#directory, 'changed')

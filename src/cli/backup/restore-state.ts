@@ -1,7 +1,8 @@
 /** Tracks what a restore has written, so that it can say so if it fails or is interrupted. */
-import { SunwiseError } from '../../base/errors.ts'
+import { clearRestoreMarkCommand } from '../../model/restore-mark.ts'
 import { counted } from '../quantity.ts'
 import { LateIncrementError } from './backup-content.ts'
+import { isDamage } from './backup-frame-reader.ts'
 import { WrongPairError } from './verify-backup.ts'
 
 export type KeyCounts = Record<'stored' | 'deleted' | 'expired' | 'failed', number>
@@ -14,6 +15,10 @@ export class RestoreState {
   readonly logins = { users: 0, tokens: 0 }
   /** The buckets that the backup is known to have. */
   expected: readonly string[] = []
+  /** Of a backup in a directory. By the time of a second attempt, the directory may have a later one. */
+  number: number | undefined
+  /** Whether the store may have the mark of an unfinished restore. */
+  isMarked = false
   readonly #withUsers: boolean
   readonly #buckets = new Map<string, BegunBucket>()
   #hasWritten = false
@@ -57,11 +62,11 @@ export class RestoreState {
 
   /** Returns lines that say what the store has got, what it lacks, and what to do after `error`. */
   describe(error?: unknown): string {
-    if (!this.#hasWritten) {
-      const advice = isDamage(error)
-        ? '. In a directory, "sunwise backup verify" finds an intact backup for --number'
-        : ''
-      return `nothing was restored, and the store is unchanged${advice}`
+    if (!this.#hasWritten && !this.isMarked) {
+      const advice =
+        '. In a directory, "sunwise backup verify" finds an intact backup for --number. ' +
+        'If there is none, --salvage restores what is left'
+      return `nothing was restored, and the store is unchanged${isDamage(error) ? advice : ''}`
     }
     const { failed, users, tokens } = this.counts
     const buckets = [...this.#buckets]
@@ -70,7 +75,7 @@ export class RestoreState {
     const missing = this.expected.filter((name) => !this.#buckets.has(name))
     const logins = users + tokens === 0 ? 'none restored' : 'only those above were added'
     return [
-      `the restore is incomplete; ${adviceAfter(error)}`,
+      `the restore is incomplete; ${adviceAfter(error, this.number)}`,
       `  buckets restored: ${complete.join(', ') || 'none'}`,
       ...partial.flatMap(([name, { counts, undo }]) => [
         `  bucket restored in part: ${name}, with ${counted(counts.stored, 'key')}`,
@@ -79,15 +84,15 @@ export class RestoreState {
       missing.length > 0 && `  buckets not restored: ${missing.join(', ')}`,
       failed > 0 && `  failed: ${counted(failed, 'key')}`,
       this.#withUsers && `  users and tokens: ${logins}`,
+      this.isMarked &&
+        `  backups and exports are refused until a restore ends, or you run "${clearRestoreMarkCommand}"`,
     ]
       .filter(Boolean)
       .join('\n')
   }
 }
 
-const isDamage = (error: unknown): boolean => error instanceof SunwiseError && error.code === 'BACKUP_CORRUPT'
-
-function adviceAfter(error: unknown): string {
+function adviceAfter(error: unknown, number: number | undefined): string {
   const cleanUp = 'Before you restore another backup, delete what was restored'
   if (error instanceof WrongPairError) return `its increment belongs to another full backup. ${cleanUp}`
   if (error instanceof LateIncrementError) {
@@ -96,7 +101,6 @@ function adviceAfter(error: unknown): string {
     if (goneBuckets.length === 0) return advice
     return `${advice}, but first delete the buckets that were deleted before the increment: ${goneBuckets.join(', ')}`
   }
-  return isDamage(error)
-    ? `run it again with --overwrite and an intact copy. ${cleanUp}`
-    : 'run it again with --overwrite'
+  const again = `run it again with --overwrite${number === undefined ? '' : ` --number ${number}`}`
+  return isDamage(error) ? `${again} and an intact copy. ${cleanUp}` : again
 }

@@ -1,11 +1,12 @@
 /** Reads all bytes of a backup, and checks that an increment belongs to its full backup. */
-import { createReadStream, statSync } from 'node:fs'
+import { statSync } from 'node:fs'
 import { SunwiseError } from '../../base/errors.ts'
 import { ProgressBar } from '../progress.ts'
 import type { Terminal } from '../terminal.ts'
 import { FrameKind, type Manifest } from './backup-format.ts'
 import { BackupFrameReader, damaged } from './backup-frame-reader.ts'
 import { BackupReader, readManifest, secondIncrement } from './backup-reader.ts'
+import { deviceStream } from './device-stream.ts'
 
 /** A full backup or an increment, whose checksums are all right. */
 export type VerifiedBackup = {
@@ -60,7 +61,7 @@ export async function verifyChecksums(
   manifest: Manifest,
   signal: AbortSignal,
 ): Promise<void> {
-  using frames = new BackupFrameReader(createReadStream(file, { highWaterMark: 1024 * 1024 }), `"${file}"`)
+  using frames = new BackupFrameReader(deviceStream(file), `"${file}"`)
   const state = { label: 'verify', count: 0, unit: 'frames', bytesTotal: manifest.bytes }
   using _progress = new ProgressBar(terminal, () => ({ ...state, bytes: frames.position }))
   await frames.readPreamble()

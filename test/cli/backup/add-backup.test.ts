@@ -1,36 +1,16 @@
 /** What `backup create` checks and removes in a directory. many-nights.test.ts mixes these cases at random. */
 import assert from 'node:assert/strict'
-import { randomBytes } from 'node:crypto'
-import { chownSync, mkdirSync, readdirSync, rmSync, statSync, truncateSync } from 'node:fs'
+import fs, { chownSync, cpSync, mkdirSync, rmSync, statSync, truncateSync } from 'node:fs'
+import { syncBuiltinESMExports } from 'node:module'
 import { join } from 'node:path'
-import { type TestContext, test } from 'node:test'
-import { temporaryDirectory } from '../../support/temporary-directory.ts'
+import { test } from 'node:test'
 import { succeed, sunwise } from '../run-command.ts'
-import { flipBit, interceptWrites, raiseFormat, throwFullDisk } from './backup-files.ts'
+import { flipBit, interceptWrites, raiseFormat, shiftableClock, throwFullDisk } from './backup-files.ts'
+import { startJob } from './backup-job.ts'
 import { startMember } from './fake-member.ts'
 
-/** Returns a member whose full backup is much larger than an empty increment, with a directory for its backups. */
-async function prepare(t: TestContext) {
-  const member = await startMember(0)
-  const directory = temporaryDirectory(t)
-  const change = (keys: number): void => {
-    for (let index = 0; index < keys; index++)
-      member.values.set(`k${index}`, [{ value: randomBytes(1000), contentType: 'a/b', etag: '1' }])
-  }
-  change(50)
-  const lineOf = (flags: string): string => `backup create ${directory} ${flags}`.trim()
-  return Object.assign(member, {
-    directory,
-    change,
-    create: async (flags = '') => (await succeed(lineOf(flags), '', member.env)).errors,
-    tryCreate: (flags: string) => sunwise(lineOf(flags), '', member.env),
-    numbers: () => readdirSync(directory).map((name) => Number(name.slice('backup-'.length))),
-    fileOf: (number: number) => join(directory, `backup-00000${number}`, 'backup.sunwise'),
-  })
-}
-
 test('Nothing is removed without --keep, and each removal is printed (slow)', async (t) => {
-  await using job = await prepare(t)
+  await using job = await startJob(t)
   for (let count = 0; count < 9; count++) await job.create()
   assert.equal(job.numbers().length, 9)
   const { output, errors } = await job.tryCreate('--keep 8 -o json')
@@ -41,7 +21,7 @@ test('Nothing is removed without --keep, and each removal is printed (slow)', as
 test('A run does not build on a damaged full backup, and does not count it or its increments (slow)', async (t) => {
   // In the rows, in the header, and in the footer.
   for (const position of [() => undefined, () => 60, (bytes: number) => bytes - 2]) {
-    await using job = await prepare(t)
+    await using job = await startJob(t)
     for (const flags of ['--incremental', '--full', '--incremental']) await job.create(flags)
     flipBit(job.fileOf(2), position(statSync(job.fileOf(2)).size))
     assert.match(await job.create('--incremental --keep 2'), /warning: .*000002.* is damaged.*making a full backup/s)
@@ -53,7 +33,7 @@ test('A run does not build on a damaged full backup, and does not count it or it
 })
 
 test('A new backup that cannot be read back, or does not fit, fails and removes nothing (slow)', async (t) => {
-  await using job = await prepare(t)
+  await using job = await startJob(t)
   await job.create()
   let onWrite = (bytes: Uint8Array): Uint8Array => (bytes.length > 500 ? bytes.with(99, bytes[99]! ^ 1) : bytes)
   await interceptWrites(t, (bytes) => onWrite(bytes))
@@ -74,7 +54,7 @@ test('A new backup that cannot be read back, or does not fit, fails and removes 
 
 test('A full backup becomes due whatever --keep is, and --full forces one that increments build on (slow)', async (t) => {
   const nightsOf = async (flags: string): Promise<string> => {
-    await using job = await prepare(t)
+    await using job = await startJob(t)
     await job.create(flags)
     job.change(12)
     let kinds = ''
@@ -88,7 +68,7 @@ test('A full backup becomes due whatever --keep is, and --full forces one that i
 })
 
 test('verify checks all backups of a directory, and names each that cannot be restored (slow)', async (t) => {
-  await using job = await prepare(t)
+  await using job = await startJob(t)
   for (const flags of ['--incremental', '--incremental', '', '--full', '--incremental']) await job.create(flags)
   assert.equal((await succeed(`backup verify ${job.directory}`)).errors.match(/is intact/g)!.length, 5)
   flipBit(job.fileOf(1))
@@ -106,7 +86,7 @@ test('verify checks all backups of a directory, and names each that cannot be re
 })
 
 test('--keep removes an unusable backup in its turn, but never one that it cannot open (slow)', async (t) => {
-  await using job = await prepare(t)
+  await using job = await startJob(t)
   for (const flags of ['--incremental', '--incremental', '', '', '', '']) await job.create(flags)
   rmSync(job.fileOf(1))
   truncateSync(job.fileOf(3), 1000)
@@ -126,7 +106,7 @@ test('--keep removes an unusable backup in its turn, but never one that it canno
 })
 
 test('Another store is refused even if only damaged backups are left of the first (slow)', async (t) => {
-  await using job = await prepare(t)
+  await using job = await startJob(t)
   await using other = await startMember(0, 'c2')
   await job.create()
   truncateSync(job.fileOf(1), 1000)
@@ -137,9 +117,82 @@ test('Another store is refused even if only damaged backups are left of the firs
 test('A backup that root makes by hand belongs to the owner of the directory, whose job must read it', {
   skip: process.geteuid?.() !== 0 && 'needs root',
 }, async (t) => {
-  await using job = await prepare(t)
+  await using job = await startJob(t)
   chownSync(job.directory, 65534, 65534)
   await job.create('--full')
   for (const name of ['.', 'backup.sunwise', 'inventory'])
     assert.equal(statSync(join(job.fileOf(1), '..', name)).uid, 65534, name)
+})
+
+test('A quiet store gets a full backup each week, so one damaged file spoils a week at most (slow)', async (t) => {
+  await using job = await startJob(t)
+  const shiftDays = shiftableClock(t)
+  const fullNights: number[] = []
+  for (let night = 0; night < 16; night++) {
+    if (!/increment of/.test(await job.create('--incremental --keep 30'))) fullNights.push(night)
+    // The timer fires a little earlier than the night before.
+    shiftDays(0.99)
+  }
+  assert.deepEqual(fullNights, [0, 7, 14])
+  shiftDays(-1000)
+  assert.doesNotMatch(await job.create('--incremental'), /increment of/, 'The clock was far ahead')
+})
+
+test('A weekly full backup that does not fit becomes an increment, with a warning (slow)', async (t) => {
+  await using job = await startJob(t)
+  await job.create('--incremental')
+  shiftableClock(t)(8)
+  let isSmall = true
+  await interceptWrites(t, (bytes, isInventory) =>
+    isSmall && !isInventory && bytes.length > 900 ? throwFullDisk() : bytes,
+  )
+  assert.match(
+    await job.create('--incremental'),
+    /warning: the weekly full backup does not fit.*increment of backup 1/s,
+  )
+  assert.match((await job.tryCreate('--incremental --full')).errors, /DISK_FULL/)
+  assert.deepEqual(job.numbers(), [1, 2])
+  isSmall = false
+  assert.doesNotMatch(await job.create('--incremental'), /increment of|warning/)
+  await succeed(`backup verify ${job.directory}`)
+})
+
+test('list shows the damage that a command has found, until verify finds the backup intact (slow)', async (t) => {
+  await using target = await startMember(0)
+  for (const command of ['create DIR --incremental', 'verify DIR', 'restore DIR']) {
+    await using job = await startJob(t)
+    for (const flags of ['', '--full', '--incremental']) await job.create(flags)
+    flipBit(job.fileOf(2))
+    await sunwise(`backup ${command.replace('DIR', job.directory)}`, '', (/restore/.test(command) ? target : job).env)
+    const { code, output } = await sunwise(`backup list ${job.directory}`)
+    assert.equal(code, 1, command)
+    assert.deepEqual(output.match(/^\d(?=.*cannot be restored)/gm), ['2', '3'])
+    flipBit(job.fileOf(2))
+    await succeed(`backup verify ${job.directory}`)
+    await succeed(`backup list ${job.directory}`)
+  }
+})
+
+test('list refuses a path that is no directory', async (t) => {
+  await using job = await startJob(t)
+  await succeed(`backup list ${job.directory}`)
+  for (const path of [join(job.directory, 'missing'), import.meta.filename])
+    assert.match((await sunwise(`backup list ${path}`)).errors, /no such directory.*BAD_CONFIG/)
+})
+
+test('The work of --keep grows no faster than the number of backups (slow)', async (t) => {
+  await using job = await startJob(t)
+  await job.create()
+  const count = 120
+  for (let number = 2; number <= count; number++)
+    cpSync(join(job.fileOf(1), '..'), join(job.fileOf(number), '..'), { recursive: true })
+  const spies = [t.mock.method(fs, 'existsSync'), t.mock.method(fs, 'readdirSync')]
+  syncBuiltinESMExports()
+  await job.create('--keep 7').finally(() => {
+    for (const { mock } of spies) mock.restore()
+    syncBuiltinESMExports()
+  })
+  const lookups = spies.flatMap(({ mock }) => mock.calls.flatMap(({ result }): unknown => result)).length
+  assert.equal(job.numbers().length, 7)
+  assert.ok(lookups < 30 * count, `${lookups} names were looked at`)
 })

@@ -139,7 +139,7 @@ test('A restore from a damaged pipe says what it has written, and can be repeate
     '  buckets not restored: last',
     '  users and tokens: none restored',
   ])
-  assert.equal(sizesOf(target), `default 2, carts ${written}`)
+  assert.equal(sizesOf(target), `default 2, sunwise-unfinished-restore 0, carts ${written}`)
   assert.match(await restore(Buffer.concat([stream, stream])), /buckets restored: default, carts, last\n {2}users/)
   await succeed('backup restore - --overwrite', stream, target.env)
   assert.equal(sizesOf(target), sizesOf(source))

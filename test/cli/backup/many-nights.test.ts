@@ -1,29 +1,45 @@
 /**
- * Plays many nights of one operator, and checks three rules after each `backup create`. The model
+ * Plays many nights of one operator, and checks its rules after each `backup create`. The model
  * knows what the store held at each backup, and asks `backup restore` what a backup holds now.
  */
 import assert from 'node:assert/strict'
-import { cpSync, existsSync, readdirSync, readFileSync, renameSync, rmSync, statSync, truncateSync } from 'node:fs'
+import {
+  constants,
+  cpSync,
+  existsSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  statSync,
+  truncateSync,
+} from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { isDeepStrictEqual } from 'node:util'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { FakeServer } from '../../client/fake-server.ts'
 import { expectCoverage } from '../../runner/quotas.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { seeds } from '../../tier.ts'
 import { sunwise } from '../run-command.ts'
-import { flipBit, interceptWrites, raiseFormat, throwFullDisk } from './backup-files.ts'
+import { flipBit, interceptCache, interceptWrites, raiseFormat, shiftableClock, throwFullDisk } from './backup-files.ts'
 import { atEachPoint, interceptChanges } from './change-points.ts'
 import { startMember } from './fake-member.ts'
 
 const nights = 30
 
 type Member = Awaited<ReturnType<typeof startMember>>
-type Rule = 'restores' | 'survives' | 'stays'
+type Rule = 'restores' | 'survives' | 'stays' | 'chooses' | 'finishes'
 type Findings = { readonly broken: Record<Rule, string[]>; readonly counts: Record<string, number> }
-/** `isProtected` says that the backup has a later format. */
-type ModelBackup = { readonly storeId: string; readonly content: object; isProtected?: boolean }
-type Fault = 'kill' | 'full disk' | 'lying disk' | 'none'
+/** `isProtected` says that the backup has a later format. `sequence` is its true place in time. */
+type ModelBackup = {
+  readonly storeId: string
+  readonly content: object
+  readonly sequence: number
+  isProtected?: boolean
+}
+type Fault = 'kill' | 'full disk' | 'small disk' | 'lying disk' | 'none'
 
 const contentOf = ({ values }: Member): object =>
   Object.fromEntries(Array.from(values, ([key, [first]]) => [key, first!.value.toString('hex')]))
@@ -31,6 +47,8 @@ const contentOf = ({ values }: Member): object =>
 class Operator {
   /** The fault of the running command, and how many more writes or changes precede it. */
   fault: { readonly kind: Fault; after: number } = { kind: 'none', after: 0 }
+  /** The intact copy in the page cache of each file whose device has lost a bit. */
+  cache = new Map<string, string>()
   readonly #random: SeededRandom
   readonly #root: string
   readonly #source: Member
@@ -40,6 +58,9 @@ class Operator {
   readonly #keys: number
   #directory: string
   #backups = new Map<number, ModelBackup>()
+  /** The second site's copy of the disk that was replaced. */
+  #oldCopy: { readonly directory: string; readonly backups: Map<number, ModelBackup> } | undefined
+  #sequence = 0
   #storeId = 'c1'
   #keep: number | undefined
 
@@ -63,6 +84,8 @@ class Operator {
     if (random.chance(1, 5)) this.#keep = this.#pick([undefined, 1, 1, 2, 3, 7])
     if (random.chance(1, 3)) this.#damage()
     if (random.chance(1, 20)) this.#replaceStore()
+    if (random.chance(1, this.#oldCopy === undefined ? 10 : 3)) this.#replaceDisk()
+    if (random.chance(1, 10)) await this.#interruptRestore()
     if (random.chance(1, 4)) await this.#create(this.#pick([[], [], ['--incremental'], ['--full']]), undefined)
     await this.#create(random.chance(7, 8) ? ['--incremental'] : [], this.#keep)
   }
@@ -101,6 +124,50 @@ class Operator {
     this.#source.clusterDocument = { ...this.#source.clusterDocument, clusterId: this.#storeId }
   }
 
+  /** Starts on an empty disk. Or copies that over the old backups without deleting, and goes on with the result. */
+  #replaceDisk(): void {
+    if (this.#numbers().length === 0) return
+    const old = this.#oldCopy
+    this.cache.clear()
+    this.#count(old === undefined ? 'replaced disk' : 'mixed disks')
+    if (old === undefined) {
+      this.#oldCopy = { directory: this.#directory, backups: this.#backups }
+      this.#directory = join(this.#root, `disk-${this.#history.length}`)
+      this.#backups = new Map()
+      return
+    }
+    for (const number of this.#numbers())
+      if (existsSync(this.#pathOf(number, 'backup.sunwise')) || !old.backups.has(number))
+        old.backups.set(number, this.#backups.get(number)!)
+    cpSync(this.#directory, old.directory, { recursive: true })
+    this.#directory = old.directory
+    this.#backups = old.backups
+    this.#oldCopy = undefined
+  }
+
+  /** The store loses its keys. The timer fires between an interrupted restore and the repeat that its message advises. */
+  async #interruptRestore(): Promise<void> {
+    const good = await this.#latestGood()
+    if (good === undefined || Object.keys(good.content).length === 0) return
+    this.#count('interrupted restore')
+    const source = this.#source
+    const restore = (flags: string) => sunwise(`backup restore ${this.#directory} ${flags}`, '', source.env)
+    source.values.clear()
+    source.onData = ({ method }, response) => method === 'POST' && Boolean(FakeServer.problem(response, 'STORE_FULL'))
+    const { errors } = await restore(`--number ${good.number}`)
+    source.onData = undefined
+    assert.match(errors, /the restore is incomplete/)
+    const timer = await sunwise(`backup create ${this.#directory} --incremental --keep 1`, '', source.env)
+    this.#check('finishes', /restore is running or was interrupted/.test(timer.errors), 'The timer was not refused')
+    const { code } = await restore(/run it again with (.*)/.exec(errors)![1]!)
+    const isWhole = code === 0 && isDeepStrictEqual(contentOf(source), good.content)
+    this.#check('finishes', isWhole, `The repeat did not restore backup ${good.number}`)
+  }
+
+  #check(rule: Rule, holds: boolean, what: string): void {
+    if (!holds) this.#findings.broken[rule].push([what, this.#history[0], ...this.#history.slice(-8)].join('\n'))
+  }
+
   #damage(): void {
     const numbers = this.#numbers()
     const withInventory = numbers.findLast((number) => existsSync(this.#pathOf(number, 'inventory')))
@@ -110,6 +177,7 @@ class Operator {
       'flip',
       'flip',
       'flip',
+      ...(constants.O_DIRECT === undefined ? [] : ['flip below the cache', 'flip below the cache']),
       'flip inventory',
       'cut',
       'delete file',
@@ -121,6 +189,11 @@ class Operator {
     if (bytes === 0) return
     this.#count(kind)
     this.#history.push(`of backup ${number}`)
+    this.cache.delete(file)
+    if (kind === 'flip below the cache') {
+      this.cache.set(file, join(this.#root, `cached-${this.#history.length}`))
+      cpSync(file, this.cache.get(file)!)
+    }
     if (kind.startsWith('flip')) flipBit(file, this.#random.below(bytes))
     else if (kind === 'cut') truncateSync(file, this.#random.below(bytes))
     else if (kind === 'later format') raiseFormat(file)
@@ -128,21 +201,38 @@ class Operator {
     this.#backups.get(number)!.isProtected = kind === 'later format'
   }
 
-  async #restores(number: number): Promise<boolean> {
+  /** Returns what a restore gives after a new mount, or undefined if it fails. */
+  async #restored(flags: string): Promise<object | undefined> {
+    const { cache } = this
+    this.cache = new Map()
     this.#target.values.clear()
-    const { code } = await sunwise(`backup restore ${this.#directory} --number ${number}`, '', this.#target.env)
-    return code === 0 && isDeepStrictEqual(contentOf(this.#target), this.#backups.get(number)!.content)
+    const { code, errors } = await sunwise(`backup restore ${this.#directory}${flags}`, '', this.#target.env)
+    this.cache = cache
+    if (/Cannot choose a backup/.test(errors)) this.#count('choice')
+    return code === 0 ? contentOf(this.#target) : undefined
   }
 
-  /** Returns the number of the latest backup that can be restored, or 0. */
-  async #latestGood(): Promise<number> {
-    for (const number of this.#numbers().reverse()) if (await this.#restores(number)) return number
-    return 0
+  /** Returns the latest backup that can be restored. */
+  async #latestGood(): Promise<(ModelBackup & { readonly number: number }) | undefined> {
+    const backups = this.#numbers().map((number) => ({ ...this.#backups.get(number)!, number }))
+    for (const backup of backups.sort((a, b) => b.sequence - a.sequence))
+      if (isDeepStrictEqual(await this.#restored(` --number ${backup.number}`), backup.content)) return backup
+    return undefined
   }
 
   /** Runs a command with a random fault. A kill leaves the directory as it was at one point, and has no exit code. */
   async #run(line: string): Promise<{ readonly code?: number; readonly errors: string }> {
-    const kind = this.#pick<Fault>(['none', 'none', 'none', 'none', 'none', 'kill', 'full disk', 'lying disk'])
+    const kind = this.#pick<Fault>([
+      'none',
+      'none',
+      'none',
+      'none',
+      'none',
+      'kill',
+      'full disk',
+      'small disk',
+      'lying disk',
+    ])
     const fault = { kind, after: this.#random.below(kind === 'kill' ? 16 : 12) }
     const left = join(this.#root, 'left')
     const copyOnce = async (): Promise<void> => {
@@ -167,25 +257,32 @@ class Operator {
     this.#history.push(`create ${options.join(' ')} ends with ${code}: ${errors.trim()}`)
     const after = this.#numbers()
     const added = after.find((number) => !before.includes(number))
-    if (added !== undefined) this.#backups.set(added, { storeId: this.#storeId, content: contentOf(this.#source) })
-    const check = (rule: Rule, holds: boolean, what: string): void => {
-      if (!holds) this.#findings.broken[rule].push([what, this.#history[0], ...this.#history.slice(-8)].join('\n'))
-    }
+    const backup = { storeId: this.#storeId, content: contentOf(this.#source), sequence: ++this.#sequence }
+    if (added !== undefined) this.#backups.set(added, backup)
+    const check = this.#check.bind(this)
 
     const goodAfter = await this.#latestGood()
-    check('restores', code !== 0 || goodAfter === added, `Backup ${added} does not restore what the store held`)
-    check('survives', goodAfter >= goodBefore, `Backup ${goodBefore} is lost, and the latest good one is ${goodAfter}`)
+    check('restores', code !== 0 || goodAfter?.number === added, `Backup ${added} does not restore what the store held`)
+    const survives = (goodAfter?.sequence ?? 0) >= (goodBefore?.sequence ?? 0)
+    check('survives', survives, `Backup ${goodBefore?.number} is lost, and the latest good one is ${goodAfter?.number}`)
+    const chosen = await this.#restored('')
+    const isLatest = chosen === undefined || isDeepStrictEqual(chosen, goodAfter?.content)
+    check('chooses', isLatest, `A restore has chosen another backup than ${goodAfter?.number}`)
     for (const number of before.filter((number) => !after.includes(number))) {
-      const { storeId, isProtected } = this.#backups.get(number)!
+      const { storeId, isProtected, sequence } = this.#backups.get(number)!
       // A directory without its file belongs to no store.
       const isOfStore = (other: number) => !withBytes.includes(number) || this.#backups.get(other)!.storeId === storeId
-      const newer = after.filter((other) => other > number && isOfStore(other))
+      // Only its number dates a backup without bytes.
+      const isNewer = (other: number) =>
+        withBytes.includes(number) ? this.#backups.get(other)!.sequence > sequence : other > number
+      const newer = after.filter((other) => isNewer(other) && isOfStore(other))
       check('stays', keep !== undefined && newer.length >= keep && !isProtected, `Backup ${number} has disappeared`)
       check('stays', errors.includes(`removed backup ${number}`), `Backup ${number} was removed without a word`)
       this.#count('removal')
     }
     if (/increment of/.test(errors)) this.#count('increment')
     if (/because backup \d+ is damaged/.test(errors)) this.#count('damaged base')
+    if (/is a week old/.test(errors)) this.#count('weekly full backup')
     // The job must not protect its backups by failing for ever.
     if (code) assert.match(errors, /another cluster|disk is full|could not be read back/, this.#history.join('\n'))
     if (/another cluster/.test(errors) && this.#random.chance(1, 2)) {
@@ -196,22 +293,41 @@ class Operator {
 }
 
 async function play(t: TestContext): Promise<Findings> {
-  const findings: Findings = { broken: { restores: [], survives: [], stays: [] }, counts: {} }
+  const findings: Findings = {
+    broken: { restores: [], survives: [], stays: [], chooses: [], finishes: [] },
+    counts: {},
+  }
   let operator: Operator | undefined
+  const shiftDays = shiftableClock(t)
   interceptChanges(t)
+  interceptCache(t, (file) => (existsSync(file) ? operator?.cache.get(file) : undefined))
   await interceptWrites(t, (bytes) => {
     const { fault } = operator!
     if (fault.kind === 'full disk' && fault.after-- <= 0) throwFullDisk()
+    if (fault.kind === 'small disk' && fault.after-- === 0) throwFullDisk()
     return fault.kind === 'lying disk' && fault.after-- === 0 ? Buffer.from(bytes).with(0, bytes[0]! ^ 1) : bytes
   })
   for (const seed of seeds(30)) {
     await using source = await startMember(0)
     await using target = await startMember(0)
     operator = new Operator(seed, temporaryDirectory(t), source, target, findings)
-    for (let night = 0; night < nights; night++) await operator.playNight()
+    for (let night = 0; night < nights; night++) {
+      // Now and then the host is off for a week.
+      shiftDays(night % 6 === 5 ? 7 : 1)
+      await operator.playNight()
+    }
   }
   const faults = ['kill', 'full disk', 'lying disk', 'replaced store', 'flip', 'delete file', 'later format']
-  expectCoverage(t, findings.counts, [...faults, 'increment', 'removal', 'damaged base'])
+  const accidents = ['mixed disks', 'choice', 'interrupted restore']
+  if (constants.O_DIRECT !== undefined) accidents.push('flip below the cache')
+  expectCoverage(t, findings.counts, [
+    ...faults,
+    ...accidents,
+    'increment',
+    'removal',
+    'damaged base',
+    'weekly full backup',
+  ])
   return findings
 }
 
@@ -229,3 +345,9 @@ test('Many nights: a backup that could be restored still can, or a newer one (sl
 
 test('Many nights: a backup disappears only under --keep, behind enough newer ones of its store (slow)', (t) =>
   checkRule(t, 'stays'))
+
+test('Many nights: a restore without --number takes the latest good backup, or fails (slow)', (t) =>
+  checkRule(t, 'chooses'))
+
+test('Many nights: an interrupted restore is not backed up, and its advice completes it (slow)', (t) =>
+  checkRule(t, 'finishes'))

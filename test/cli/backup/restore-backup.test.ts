@@ -177,6 +177,7 @@ test('An interrupted restore names the command that gives a bucket its settings 
   await target.putBucket('default', { valueBytesMax: 4000, r: 'one', nonAtomicMulti: true })
   const before = await target.buckets()
   await succeed(`${await interrupt()} ${at('new')}`)
+  await succeed(`bucket delete sunwise-unfinished-restore --yes ${at('new')}`)
   assert.deepEqual(await target.buckets(), before)
 
   await interrupt()

@@ -23,6 +23,7 @@ import {
 } from '../../../cluster/bulk/scan-cursor.ts'
 import { badCursor } from '../../../cluster/checks.ts'
 import { Limits } from '../../../config.ts'
+import { restoreMarkBucket, unfinishedRestore } from '../../../model/restore-mark.ts'
 import { settled } from '../../../os/settled.ts'
 import { Operation } from '../../client-counters.ts'
 import { encodeBase64Url } from '../parsing/base64.ts'
@@ -64,7 +65,7 @@ export const scanRoute: Route = {
   summary: 'Returns a page of keys and values as binary rows, for backups and exports',
   query: ['timeout', 'r', 'prefix', 'prefix64', 'limit', 'localFallback', 'cursor'],
   responses: { 200: pageResponse('A page of rows, which may be empty', rowsContentType) },
-  errors: [...readErrors, 'BAD_CURSOR', 'LIST_INTERRUPTED'],
+  errors: [...readErrors, 'BAD_CURSOR', 'CONFLICT', 'LIST_INTERRUPTED'],
   handle: (request, input) => scan(request, input, undefined),
 }
 
@@ -114,6 +115,7 @@ function scan(request: NodeHttpRequest, input: RouteInput<unknown>, knownHashes:
   if (r !== 'all' && r !== 'each' && r !== 'quorum')
     throw new SunwiseError('BAD_QUORUM', `Cannot scan with r=${r}: use quorum, each or all`)
   const options = { cursor: cursorOf(query.cursor, prefix), prefix, r, limit, localFallback }
+  if (httpContext.services.buckets.find(restoreMarkBucket) !== undefined) throw unfinishedRestore()
   if (request.failWithoutQuorum()) return
 
   const run = async (leftMs: number): Promise<ScanPage> => {
