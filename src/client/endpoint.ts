@@ -4,8 +4,9 @@
  * Responses come in the order of the requests, so a slow request delays all that follow it.
  * Therefore gets share connections only with gets, and puts and deletes only with each other. Every
  * other request has a connection to itself, and so has a large value. A transaction that only
- * checks keys and gets one counts as a get. A connection whose oldest request is late takes no new
- * ones. Neither reads nor the other requests can take all connections.
+ * checks keys and gets one, a **snapshot**, counts as a get while such values are small. A connection
+ * whose oldest request is late takes no new ones. Neither reads nor the other requests can take all
+ * connections.
  *
  * While a node hangs, so do all requests with `w: 'all'`, and others must not queue behind them. So
  * each **group**, which is a bucket and a level, prefers connections of its own, and no group that
@@ -47,6 +48,8 @@ const separateGroupsMax = 4
 const idleMsMax = 25_000
 /** Time for which a server is believed to lack a quorum. The next request then finds out again. */
 const noQuorumMs = 1000
+/** Time after a large response to a snapshot in which snapshots share no connection. */
+const largeSnapshotsMs = 10_000
 
 /** The pool for one kind of request, with the requests that wait for a connection. */
 class Pool {
@@ -86,6 +89,7 @@ export class Endpoint {
   depthDueAtMs = 0
   /** Whether that includes transactions that only read. */
   #pipelinesSnapshots = false
+  #largeSnapshotsUntilMs = 0
   /** Until when the server is believed to lack a quorum, and for which partitions. Undefined means all. */
   #noQuorumUntilMs = 0
   #noQuorumIn: ReadonlySet<unknown> | undefined
@@ -182,8 +186,24 @@ export class Endpoint {
     if (isProbe) this.#sendProbe(attempt)
     else if (isPipelined !== true || (body !== undefined && body.length > pipelinedBodyBytesMax))
       this.#enqueue(attempt, this.#others)
-    else if (isRead && body !== undefined && !this.#pipelinesSnapshots) this.#enqueue(attempt, this.#others)
+    else if (isSnapshot(attempt.call) && !this.#mayShareSnapshots) this.#enqueue(attempt, this.#others)
     else this.#enqueue(attempt, isRead ? this.#gets : this.#writes)
+  }
+
+  get #mayShareSnapshots(): boolean {
+    return this.#pipelinesSnapshots && performance.now() >= this.#largeSnapshotsUntilMs
+  }
+
+  /**
+   * Say 200 pipelined snapshots each read 1 MB. Most would be late and be sent again, and the server
+   * would encode both responses until their time ran out. So after the first large response, a reset
+   * makes the server drop the others, and each is sent again on a connection of its own.
+   */
+  learnSize(call: HttpCall, { body }: HttpResponse, nowMs: number): void {
+    if (body.length <= pipelinedBodyBytesMax || !isSnapshot(call)) return
+    this.#largeSnapshotsUntilMs = nowMs + largeSnapshotsMs
+    for (const connection of this.#connections)
+      if (connection.pool === this.#gets && connection.bodyBytes > 0) connection.reset()
   }
 
   /** Repeats a get that waited behind a late request. It gets its own connection, where nothing can block it. */
@@ -405,6 +425,10 @@ export class Endpoint {
 
 function secureContextOf(ca: string | undefined): Target['secureContext'] {
   return process.getBuiltinModule('node:tls').createSecureContext({ ca })
+}
+
+function isSnapshot({ isPipelined, isRead, body }: HttpCall): boolean {
+  return isPipelined === true && isRead && body !== undefined
 }
 
 /** Whether a connection and a pool are both for gets, or both for other requests. */

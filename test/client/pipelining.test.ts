@@ -95,6 +95,26 @@ test('Transactions that get one value share a connection, if the server runs the
   }
 })
 
+test('After a large response to one of those transactions, each of the others gets its own connection', async () => {
+  using _ = withoutMoves()
+  await using server = await ScriptedServer.start()
+  server.readyLines = 'Connection: keep-alive\r\nKeep-Alive: pipeline=256, snapshots=1\r\n'
+  await using client = await clientOf(server)
+  server.onRequest = () => {}
+  const bucket = client.bucket('strong') as StrongBucket
+  const calls = Promise.allSettled(
+    keysOf(5).map(() => bucket.transaction([{ key: '{t}c', ifMatch: '*' }], [{ op: 'get', key: '{t}v' }])),
+  )
+  await arrival(server, 5)
+  assert.equal(server.socketsUsed, 1)
+  server.requests.splice(0)[0]!.refuse('PRECONDITION_FAILED', { detail: 'x'.repeat(100_000) })
+  await arrival(server, 4)
+  assert.equal(server.socketsUsed, 4)
+  for (const request of server.requests) request.refuse('PRECONDITION_FAILED')
+  const codes = (await calls).map((call) => call.status === 'rejected' && call.reason.code)
+  assert.deepEqual(codes, Array(5).fill('PRECONDITION_FAILED'))
+})
+
 test('Writes do not share a connection with those of another bucket or level, which may hang', async () => {
   using _ = withoutMoves()
   await using server = await ScriptedServer.start()
