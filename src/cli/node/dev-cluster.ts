@@ -364,7 +364,8 @@ class DevCluster {
     const name = nameOf(index)
     const links = this.#links
     const own = [
-      `--data-dir=${join(this.#directory, name)}`,
+      // `join` would drop the "./" that allows a name such as `./~`.
+      `--data-dir=${this.#directory}/${name}`,
       `--name=${name}`,
       `--http=${formatAddress(this.#addresses.http[index]!)}`,
       `--redis=${formatAddress(this.#addresses.redis[index]!)}`,
