@@ -46,9 +46,20 @@ export function runBatch(tasks: readonly ScriptTask[], progress: BatchProgress):
   const untilMs = performance.now() + batchMsMax
   for (const [index, task] of tasks.entries()) {
     if (index > 0 && (performance.now() > untilMs || !progress.beginTask(index))) break
-    outcomes.push(runTask(task, index, progress))
+    const outcome = runTask(task, index, progress)
+    outcomes.push('changes' in outcome ? withOwnValues(outcome) : outcome)
   }
   return outcomes
+}
+
+/** A small value is a view of a pool of 64 KiB, and a message would copy all of that to the serving thread. */
+function withOwnValues({ results, changes }: TaskResult): TaskResult {
+  const own = new Map(changes)
+  for (const [key, content] of changes) {
+    if (content !== undefined && content.value.length < content.value.buffer.byteLength)
+      own.set(key, { ...content, value: new Uint8Array(content.value) })
+  }
+  return { results, changes: own }
 }
 
 function runTask(task: ScriptTask, index: number, progress: BatchProgress): TaskResult | Missing {

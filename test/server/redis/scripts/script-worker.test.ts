@@ -129,3 +129,8 @@ test('A reply that repeats one table ever more often is refused for its size (sl
   const doubling = "local t = {string.rep('x', 1000)} for i = 1, 60 do t = {t, t} end return t"
   assert.match(replyOf(run('eve', doubling)), /would read or return more than/)
 })
+
+test('The value that a script writes leaves its thread without the memory around it', () => {
+  const { value } = (run('ada', "redis.call('SET', KEYS[1], 'new')") as TaskResult).changes.get('key')!
+  assert.deepEqual([Buffer.from(value).toString(), value.buffer.byteLength], ['new', 3])
+})
