@@ -32,7 +32,7 @@ export function commandCalls({ records }: CallSizes): CommandKind[] {
     { name: 'get', call: get, valkey: get },
     {
       name: `import ${ofRecords}`,
-      call: (run: Program) => run(['import', '-'], ndjson),
+      call: (run: Program) => run(['import', '-', '--overwrite'], ndjson),
       valkey: (run: Program) => run(['--pipe'], sets),
     },
     {

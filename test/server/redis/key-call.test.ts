@@ -24,6 +24,9 @@ const commands = [
   ['SET', '\xff'.repeat(scratchBytesMax + 1)],
   ...['100', '0', '-1', '01', '1.5', '999999999999999'].map((seconds) => ['SET', 'v', 'eX', seconds]),
   ['SET', 'v', 'PX', '100000'],
+  ...['NX', 'nx EX 100', 'PX 100000 NX', 'NX NX', 'PX NX', 'NX PX 0', 'NX GET', 'XX EX 100', 'NX EX 100 NX'].map(
+    (options) => ['SET', 'v', ...options.split(' ')],
+  ),
   ['SETEX', '100', 'v'],
   ['INCR'],
   ['DECR'],
