@@ -7,7 +7,8 @@
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { quote } from '../../base/suggestion.ts'
-import { counted, formatCount } from '../quantity.ts'
+import { counted } from '../quantity.ts'
+import { CsvDoubts } from './csv-doubts.ts'
 import { type Header, headerOf, indexOfColumn } from './csv-header.ts'
 import { type NumberStyle, numberJsonOf, numberProblemOf } from './csv-numbers.ts'
 import { type CsvRow, CsvRows } from './csv-rows.ts'
@@ -71,15 +72,14 @@ class CsvTable {
   readonly #expiryName: string | undefined
   readonly #style: NumberStyle
   readonly #trims: boolean
-  /** The cells that begin or end with a space, and the line of the first. */
-  #spacedCells = 0
-  #spacedLine = 0
+  readonly #doubts: CsvDoubts
   /** Defined while the latest row looks like the totals of a spreadsheet. */
   #totalsLine: number | undefined
 
   constructor(header: Header, key: KeyTemplate, options: FileOptions) {
     const { columns, delimiter } = header
     this.#header = header
+    this.#doubts = new CsvDoubts(header)
     this.#names = new Set(columns)
     this.#records = new WholeRecords(key, options)
     const numbers = options.numbers.map((name) => indexOfColumn(columns, name))
@@ -110,12 +110,10 @@ class CsvTable {
   }
 
   warnings(): string[] {
-    const warnings = this.#records.warnings()
+    const warnings = [...this.#records.warnings(), ...this.#doubts.warnings()]
     if (this.#totalsLine !== undefined)
       warnings.push(`line ${this.#totalsLine} looks like a row of totals, and counts as a record`)
-    if (this.#spacedCells === 0) return warnings
-    const what = `cells that begin or end with a space, first in line ${this.#spacedLine}: ${formatCount(this.#spacedCells)}`
-    return [...warnings, `${what}. They are kept as they are, unless you add --trim`]
+    return warnings
   }
 
   /** Whether a row is the header of a joined file. @throws BAD_REQUEST if that is not sure, or it differs */
@@ -136,8 +134,7 @@ class CsvTable {
       const cell = cells[at]!
       const value = isNumber ? numberJsonOf(cell, this.#style) : JSON.stringify(cell)
       if (value === undefined) return problem(`${quote(columns[at]!)} is ${numberProblemOf(cell, this.#style)}`)
-      if (!isNumber && (cell.startsWith(' ') || cell.endsWith(' ')) && this.#spacedCells++ === 0)
-        this.#spacedLine = line
+      if (!isNumber) this.#doubts.check(line, cell)
       json += start + value
     }
     const expiry = cells[this.#ttlColumn] ?? ''
@@ -155,7 +152,7 @@ class CsvTable {
     if (cells.length !== columns.length)
       return `has ${counted(cells.length, 'cell')}, but the header has ${columns.length}`
     const stray = this.#unnamed.find((at) => cells[at]!.trim() !== '')
-    if (stray !== undefined) return `column ${stray + 1} has a value, but no name in the header`
+    if (stray !== undefined) return `column ${stray + 1} has a value, but no name in the header; give it one`
     for (const at of this.#keyColumns) {
       const cell = cells[at]!
       if (cell !== '' && cell === cell.trim()) continue

@@ -4,8 +4,9 @@
  */
 
 import { stat } from 'node:fs/promises'
+import { SunwiseError } from '../../base/errors.ts'
 import type { CommandContext } from '../command-context.ts'
-import { formatCount } from '../quantity.ts'
+import { counted, formatCount } from '../quantity.ts'
 import { openCsvRecords } from './csv-records.ts'
 import { openDynamoDbExport } from './dynamodb-export.ts'
 import { openFileInput } from './file-input.ts'
@@ -64,6 +65,11 @@ export async function openFileSource(context: CommandContext, name: string): Pro
       } catch (error) {
         if (!signal.aborted) throw error
       }
+      if (ordinal < options.skip && !signal.aborted)
+        throw new SunwiseError(
+          'BAD_REQUEST',
+          `--skip is ${options.skip}, but the input has only ${counted(ordinal, 'record')}`,
+        )
     },
     progress: file.progress,
     warnings: file.warnings,

@@ -22,6 +22,8 @@ export class WholeRecords {
   #count = 0
   /** The records in which the field of `--ttl-field` has a time. */
   #timed = 0
+  /** The records in which it has a text with digits, which was probably meant as a time. */
+  #quoted = 0
   /** Without a flag for the expiry: the records in which a field looks like one, and one such field. */
   #expiring: { count: number; readonly field: string } | undefined
 
@@ -46,6 +48,7 @@ export class WholeRecords {
       texts.push(typeof value === 'string' ? value : names.reduce(sourceOfMember, text))
     }
     const expiry = this.#ttlField === undefined ? undefined : fieldAt(members, this.#ttlField)?.value
+    if (typeof expiry === 'string' && /\d/.test(expiry)) this.#quoted++
     const expiryName = this.#ttlMs === undefined ? Object.keys(members).find(isExpiryName) : undefined
     return this.of(text, texts, typeof expiry === 'number' ? expiry : undefined, expiryName)
   }
@@ -77,6 +80,10 @@ export class WholeRecords {
   }
 
   warnings(): string[] {
+    if (this.#quoted > 0)
+      return [
+        `records in which ${quote(this.#ttlField!)} is text instead of a number, and sets no expiry: ${formatCount(this.#quoted)}`,
+      ]
     if (this.#ttlField !== undefined && this.#count > 0 && this.#timed === 0)
       return [`no record has a time in the field ${quote(this.#ttlField)}, which must have seconds since 1970`]
     if (this.#expiring === undefined) return []

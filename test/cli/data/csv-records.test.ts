@@ -87,6 +87,7 @@ test('import refuses a CSV file whose header does not fit, names its line, and s
     [csv, '--key user:{id}', /each field in angle brackets/],
     [csv, '--key <id> --key-field id', /only one/],
     [csv, '--key <id> --encoding klingon', /--encoding is "klingon"/],
+    [csv, '--key <id> --skip 4', /--skip is 4, but the input has only 3 records/],
     ['{"id":1}', '--key <id> --numbers id', /--numbers is for CSV/],
   ] as const) {
     const { code, stored, errors } = await run(input, `- ${words}`)
@@ -115,6 +116,17 @@ test('import names the line of each bad row of a CSV file, and fails', async () 
 test('import keeps the spaces around a cell and says so, or removes them with --trim', async () => {
   assert.match(await assertImports('key,a\nk, b \n', { k: '{"key":"k","a":" b "}' }), /first in line 2: 1.*--trim/)
   await assertImports('key,a\n k, b \n', { k: '{"key":"k","a":"b"}' }, '- --trim')
+})
+
+test('import warns of valid input that was probably meant otherwise', async () => {
+  for (const [input, warning] of [
+    ['key\tn\n1\t"Weird Al\n2\tplain\n3\tTV 27"\n', /hold whole rows, first in line 2: 1/],
+    ['key,n\n1,a\n2,"\n3,"\n', /hold whole rows, first in line 3: 1/],
+    ['key\tn\n1\t\\N\n2\ta\\nb\n', /backslash escape.*first in line 2: 2/],
+  ] as const)
+    assert.match((await run(input)).errors, warning)
+  assert.doesNotMatch((await run(csv, '- --key <id>')).errors, /warning/)
+  assert.match((await run('{"id":1,"e":"1900000000"}', '- --key <id> --ttl-field e')).errors, /'e' is text instead/)
 })
 
 test('import keeps the digits of --numbers, and guesses no decimal mark', async () => {
@@ -149,6 +161,7 @@ test('--key builds the key of a feed, with its tag and a time that sorts', async
   const wanted = ['{ada}:2027-01-05T08:00:00.000Z:007']
   assert.deepEqual(await keysOf('{"feed":"ada","at":1799136000000,"id":7}'), wanted)
   assert.deepEqual(await keysOf('feed,at,id\nada,2027-01-05T09:00+01:00,7'), wanted)
+  assert.deepEqual(await keysOf('feed,at,id\nada,2027-01-05 09:00:00+01,7'), wanted)
   for (const row of ['ada,1799136000,7', 'ada,2027-02-30T08:00Z,7', 'ada,2027-01-05 08:00,7', 'ada,1799136000000,1000'])
     assert.match((await run(`feed,at,id\n${row}`, key)).errors, /^line 2: "(at|id)" is .*; expected/)
   assert.match((await run('{"feed":"","at":1799136000000,"id":7}', key)).errors, /"feed" is ''/)
