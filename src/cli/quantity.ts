@@ -69,8 +69,11 @@ export const counted = (count: number, noun: string): string => `${formatCount(c
 
 /** Parses a time in ISO 8601 to milliseconds since 1970. Without a zone, it would depend on the machine. */
 export function parseTimeMs(text: string): number | undefined {
-  const [, day] = /^(\d{4}-\d\d-\d\d)[T ]\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:?\d\d)$/.exec(text) ?? []
+  const [, day] = /^(\d{4}-\d\d-\d\d)[T ]\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d(:?\d\d)?)$/.exec(text) ?? []
   // `Date` would take 30 February for a day in March.
-  const timeMs = day !== undefined && new Date(day).toJSON()?.startsWith(day) ? Date.parse(text) : Number.NaN
+  const timeMs =
+    day !== undefined && new Date(day).toJSON()?.startsWith(day)
+      ? Date.parse(text.replace(/[+-]\d\d$/, '$&:00'))
+      : Number.NaN
   return Number.isNaN(timeMs) ? undefined : timeMs
 }

@@ -692,7 +692,7 @@ test('connect() refuses invalid options', () => {
   assert.throws(() => connect({ endpoints, attemptsMax: 0 }), { code: 'BAD_CONFIG' })
 })
 
-test('The client imports only Node modules and no server code', () => {
+test('The client imports no server code, and no package that its build does not include', () => {
   const root = join(import.meta.dirname, '..', '..', 'src')
   const seen = new Set<string>()
   const foreign: string[] = []
@@ -706,9 +706,10 @@ test('The client imports only Node modules and no server code', () => {
     }
   }
   visit(join(root, 'client', 'connect.ts'))
-  assert.deepEqual(foreign, [])
+  // The build includes the one function of it that reads a byte order mark.
+  assert.deepEqual(foreign, ['@exodus/bytes/encoding-lite.js'])
   assert.ok(seen.size > 8)
-  const ofServer = /^\/(os(?!\/real-time\.ts$)|server|threads|node)\//
+  const ofServer = /^\/(os(?!\/(real-time|text)\.ts$)|server|threads|node)\//
   assert.ok([...seen].every((file) => !ofServer.test(file.slice(root.length))))
 })
 
