@@ -95,7 +95,7 @@ for (const nodes of [1, 3]) {
     assert.deepEqual((await store.bucket('strong').get('lock'))?.text(), 'held')
 
     writeFileSync(file, '{"key":"cart","value":"pear","siblings":[{"value":"plum"}]}\n')
-    const imported = await sunwise(`import ${file} --bucket strong --endpoint ${endpoint} --timeout 30s`)
+    const imported = await sunwise(`import ${file} --bucket strong --overwrite --endpoint ${endpoint} --timeout 30s`)
     assert.match(imported.errors, /siblings of the key in a strong or merging bucket/)
     assert.equal((await store.bucket('strong').get('cart'))?.text(), 'pear')
   })
