@@ -69,7 +69,7 @@ export class JsonFragment {
   constructor(text: string) {
     const bytes = Buffer.from(`${text}\0\0\0`)
     this.length = bytes.length - 3
-    this.words = Int32Array.from({ length: bytes.length >>> 2 }, (_, index) => bytes.readInt32LE(4 * index))
+    this.words = Int32Array.from({ length: Math.ceil(this.length / 4) }, (_, index) => bytes.readInt32LE(4 * index))
   }
 }
 
