@@ -202,8 +202,12 @@ const otherFormatFiles = [
   'model/versions/stability.ts',
   'model/versions/strong/key-metadata.ts',
 ]
-/** These read bytes that have no layout: those of a key, and random ones. */
-const plainByteReaders = ['engine/notifications/topic-table.ts', 'node/data-directory/data-directory.ts']
+/** These read bytes that have no layout: those of a key or a text, and random ones. */
+const plainByteReaders = [
+  'server/http/responses/json-bytes.ts',
+  'engine/notifications/topic-table.ts',
+  'node/data-directory/data-directory.ts',
+]
 /** Ways to reach a field by its position. */
 const fieldAccess = [
   /\b(u8|i32)\[[^\]]* \+ \d+\]/,

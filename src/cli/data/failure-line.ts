@@ -1,0 +1,9 @@
+import { SunwiseError } from '../../base/errors.ts'
+import { jsonText, print, type Terminal } from '../terminal.ts'
+
+/** Ends an export to standard output with a line that `import` refuses. The output itself may be what has failed. */
+export async function printFailureLine({ stdout }: Terminal, error: unknown): Promise<void> {
+  const code = error instanceof SunwiseError ? error.code : 'INTERNAL'
+  const detail = error instanceof Error ? error.message : String(error)
+  await print(stdout, `${jsonText({ problem: { code, detail } })}\n`).catch(() => undefined)
+}
