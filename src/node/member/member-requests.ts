@@ -82,7 +82,8 @@ export class MemberRequests implements NodeThread {
     if (request.op === 'query') return this.#admin.query(member, request.query, done)
     if (request.op === 'change') return this.#admin.change(member, request.change, request.requester, done)
     member.wake()
-    if (request.op === 'list') gate.list(request.bucketId, request.options, done)
+    // The page is copied to another thread, which could not build borrowed responses.
+    if (request.op === 'list') gate.list(request.bucketId, { ...request.options, borrows: false }, done)
     else if (gate.isCatchingUp) done(new SunwiseError('NOT_READY', 'The node is catching up; try again'), undefined)
     else if (request.op === 'scan') member.router.scan(request.bucket, request.options, done)
     else member.confirm(request.options, done)
