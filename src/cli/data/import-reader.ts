@@ -41,7 +41,7 @@ const trailerBytesMax = 64 * 1024
 
 /** Returns how the records are separated in a text that begins with `head`. */
 export function formOf(head: string): JsonForm {
-  const text = head.trimStart()
+  const text = head.replace(/^[ \t\r\n]+/, '')
   if (text.startsWith('[')) return 'array'
   const isSpread = /^\{([^\n]*[{[,])?[ \t]*\r?\n|^\{[^\n]*(\n\s*["},]|\r[^\n])/.test(text)
   return isSpread ? 'values' : 'lines'

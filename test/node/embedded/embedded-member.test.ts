@@ -69,7 +69,7 @@ test('open() with `join` makes applications members: each serves all keys, and w
 
   // The directory of an application takes the first admin. Applications need no login.
   const terminal = new FakeTerminal()
-  terminal.stdin = Readable.from(['open sesame'])
+  terminal.stdin = Readable.from([Buffer.from('open sesame')])
   const addRoot = ['user', 'add', 'root', '--role', 'admin', '--data-dir', join(root, 'second')]
   assert.equal(await runCommandLine(addRoot, terminal, { startServer: () => assert.fail('No server starts') }), 0)
   assert.equal(terminal.errorText, 'user root added\n')

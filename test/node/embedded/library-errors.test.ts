@@ -37,6 +37,8 @@ test('A transaction that has only read says that it has changed nothing, even af
   const controller = new AbortController()
   const reads = [{ op: 'get', key: 'k' }] as const
   const calls = [
+    // Behind an open write, the reads go to the shard, instead of ending at once.
+    strong.put('k', 'v', { timeoutMs: 60_000 }),
     assert.rejects(strong.transaction([], reads, { signal: controller.signal }), { code: 'ABORTED', outcome: 'none' }),
     // The store notices the first limit, and the library the second, because the store's clock skips the pause.
     ...[1, 1.5 * pauseMsMin].map((timeoutMs) =>
