@@ -176,7 +176,6 @@ test('Layers: each kind of bucket has the same entry points, and the available k
 /** The files that define a format. Most say so by their name or folder. */
 const formatName = /^(base|engine\/frames|threads\/ring)\/|\/format\/|-(format|codec|messages)\.ts$/
 const otherFormatFiles = [
-  'cli/backup/backup-frame-reader.ts',
   'os/catalog-file.ts',
   'model/redis/command-sequence.ts',
   'cluster/cursor.ts',

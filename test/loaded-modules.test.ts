@@ -63,8 +63,10 @@ test('The client and the adapters load no package, no native code and nothing of
   assert.ok(urls.some((url) => url.endsWith('/src/client/http-connection.ts')))
   const folders = 'batch|data-directory|embedded|monitoring|node|redis|server|shard|storage|threads|transport'
   const banned = new RegExp(`/node_modules/|\\.(node|wasm)$|^node:worker_threads$|/src/(${folders})/`)
+  // The build includes the one function of it that reads a byte order mark.
+  const included = packagesIn(urls, '@exodus/bytes')
   assert.deepEqual(
-    urls.filter((url) => banned.test(url)),
+    urls.filter((url) => banned.test(url) && !included.includes(url)),
     [],
   )
 })

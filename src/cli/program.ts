@@ -339,7 +339,7 @@ export function buildProgram(terminal: Terminal, machinery: Machinery, done: (co
       'field that contains the key, such as id or user.id, or two with a comma, instead of --key',
     )
     .option('--numbers <columns>', 'columns of a CSV file that are numbers, comma-separated. Other cells stay text')
-    .option('--decimal <mark>', 'decimal mark of those numbers: a comma or a point. The other one may group the digits')
+    .option('--decimal <mark>', 'decimal mark of those numbers: "," or ".". The other one may group the digits')
     .option('--trim', 'remove the white space around each cell of a CSV file')
     .option('--encoding <label>', 'encoding of a file without a byte order mark, such as windows-1252 (default: UTF-8)')
     .option('--ttl <duration>', 'time to live of the records that have no expiry of their own, or none')

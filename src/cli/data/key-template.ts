@@ -62,7 +62,10 @@ export class KeyTemplate {
     }
     if (slots.length === 0 || /[<>]/.test(start + slots.map(({ after }) => after).join())) {
       const expected = "text with each field in angle brackets, such as 'user:<id>' or '{<user>}:<id>'"
-      throw new SunwiseError('BAD_CONFIG', `--key is ${JSON.stringify(template)}; expected ${expected}`)
+      throw new SunwiseError(
+        'BAD_CONFIG',
+        `--key is ${template === '' ? 'empty' : JSON.stringify(template)}; expected ${expected}`,
+      )
     }
     const flagWith = (field: string, other: string): string =>
       `--key ${shellWord(template.replaceAll(`<${field}>`, () => `<${other}>`))}`
