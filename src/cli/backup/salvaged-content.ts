@@ -40,7 +40,7 @@ function checkPairOf({ header, trailer }: BackupRemains, increment: BackupRemain
   if (isOther) throw wrongPair(header ?? dated, dated, increment.file.where)
 }
 
-/** Returns the header of a backup, or what can stand in for it. The time of the file is close to that of the backup. */
+/** Returns the header of a backup. If it is lost, builds one, with the file's time as the time of the backup. */
 async function headerOf(last: BackupRemains, full: BackupRemains | undefined, path: string): Promise<BackupHeader> {
   const buckets = last.buckets.map(({ settings }) => settings)
   if (last.header !== undefined) return { ...last.header, buckets }
