@@ -141,12 +141,13 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 450
-          # A node that waits for a cluster is live, but not ready.
+          # A node that waits for a cluster is live, but not ready. This probe allows two minutes,
+          # so that it outlasts a file system that is frozen for a snapshot.
           livenessProbe:
             httpGet: { scheme: HTTPS, port: https, path: /healthz }
             periodSeconds: 10
             timeoutSeconds: 5
-            failureThreshold: 6
+            failureThreshold: 12
           # Not /readyz/quorum: the service would have no pod while no node has a quorum.
           readinessProbe:
             httpGet: { scheme: HTTPS, port: https, path: /readyz }
