@@ -219,7 +219,7 @@ const rows = {
   },
   peerCa: {
     ...path,
-    help: 'PEM file of the certificate authority. Every node that it signs can join this cluster',
+    help: 'PEM file of the certificate authority. Its certificates need the URI sunwise:node, unless "sunwise cert" has made it',
   },
   shards: {
     argument: '<count>',
@@ -290,7 +290,7 @@ const rows = {
   },
   insecure: {
     ...toggle,
-    help: 'for labs: allow addresses other than loopback without TLS and without users. Existing users still apply',
+    help: 'for labs: allow addresses other than loopback without TLS and without users, and users without --peer-cert. Existing users still apply',
   },
   allowedHosts: {
     argument: '<names>',

@@ -38,6 +38,8 @@ export type MetadataRegistryOptions = {
   readonly valueBytesMax: number
   /** Decides a change, and resolves when the registry has adopted it (node-role.ts). */
   readonly decide: (change: MetadataChange) => Promise<Decision>
+  /** Rejects if the store must not get its first user (node-role.ts). */
+  readonly checkUsersAllowed: () => Promise<void>
   /** Sends the metadata to all threads, and resolves when all of them use it. */
   readonly changed: (metadata: ThreadMetadata) => Promise<void>
   readonly logger: Logger
@@ -133,6 +135,7 @@ export class MetadataRegistry {
   }
 
   async changeUsers(change: UserChange, requester?: Requester): Promise<UserChangeResult> {
+    if (change.type === 'putUser' || this.hasUsers) await this.#options.checkUsersAllowed()
     let created = false
     const unconfirmed = await this.#change(requester, (before) => {
       const present = this.#usersOf(before)
@@ -154,6 +157,7 @@ export class MetadataRegistry {
 
   /** Gives the users of this node to a cluster that has none. */
   async proposeOwnUsers(): Promise<void> {
+    await this.#options.checkUsersAllowed()
     await this.#change(undefined, (before) =>
       before.users.length > 0 ? refusal('NO_CHANGE', 'The cluster already has users') : this.#usersOf(before),
     )

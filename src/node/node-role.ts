@@ -27,6 +27,8 @@ export type NodeRole = {
    * Decides a change of buckets or users. Resolves when all threads of this node use the result.
    */
   decideMetadata(change: MetadataChange): Promise<Decision>
+  /** Rejects if the store has no users, and must not get any (peer-security.ts). */
+  checkUsersAllowed(): Promise<void>
   /** Activates the newest cluster version that all nodes support. */
   raiseVersion(requester: Requester | undefined): Promise<Upgrade>
   /** Starts to serve HTTP on the socket in the data directory, for commands with `--data-dir`. */
@@ -53,6 +55,7 @@ export function singleNodeRole({ version, time, workers, decideAlone }: SingleNo
     observer: undefined,
     metricSources: () => noCluster,
     decideMetadata: decideAlone,
+    checkUsersAllowed: async () => {},
     raiseVersion: async () => {
       const previous = version.active
       await settled((done) => version.activate(version.supported.newest, done))
@@ -70,6 +73,7 @@ export const startingMemberRole: NodeRole = {
   observer: undefined,
   metricSources: () => noCluster,
   decideMetadata: refuse,
+  checkUsersAllowed: refuse,
   raiseVersion: refuse,
   serveApi: refuse,
   tickClock: () => {},

@@ -72,6 +72,7 @@ import { NodeMetrics } from './monitoring/metrics/node-metrics.ts'
 import { type ServerView, StatusMonitor } from './monitoring/status/status-monitor.ts'
 import { checkLogFiles, NodeControl, type NodeFiles } from './node-control.ts'
 import { type NodeRole, singleNodeRole, startingMemberRole } from './node-role.ts'
+import type { PeerSecurity } from './peer-security.ts'
 import { type PreparedDirectory, prepareDirectory } from './prepare-directory.ts'
 import { type Serving, servingOf } from './serving.ts'
 import { ShardJobs } from './shard-jobs.ts'
@@ -96,6 +97,8 @@ export type NodeOptions = {
   readonly isMember?: boolean
   /** Whether the member has addresses to join. Otherwise a new directory is a new store. */
   readonly joins?: boolean
+  /** What protects the member's peer port. */
+  readonly peerSecurity?: PeerSecurity | undefined
   readonly salvage: boolean
   readonly logger: EventLog
   /** Called at most once, when the node has to stop. */
@@ -217,6 +220,7 @@ export class Node {
       record,
       valueBytesMax: options.config.valueBytesMax,
       decide: (change) => this.#role.decideMetadata(change),
+      checkUsersAllowed: () => this.#role.checkUsersAllowed(),
       changed: (metadata) => this.workers.setMetadata(metadata),
       logger: options.logger,
     })

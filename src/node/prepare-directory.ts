@@ -21,11 +21,13 @@ import { type ActorRow, type Identity, type LogRow, NodeRecord } from './data-di
 import { checkTableMemory } from './data-directory/table-memory-check.ts'
 import { salvageTables } from './data-directory/table-salvage.ts'
 import type { EventLog } from './monitoring/event-log.ts'
+import { checkPeerSecurity, type PeerSecurity } from './peer-security.ts'
 
 type Options = Parameters<typeof checkTableMemory>[3] & {
   readonly config: Config
   readonly isMember?: boolean
   readonly joins?: boolean
+  readonly peerSecurity?: PeerSecurity | undefined
   readonly salvage: boolean
   readonly logger: EventLog
 }
@@ -53,6 +55,7 @@ export async function prepareDirectory(
   if (record.log === undefined) refuseLostCatalog(disk, config.directory, 'new')
   if (!isMember) refuseMember(record, config.directory)
   else if (salvage) refuseSalvage(record, config.directory)
+  if (options.peerSecurity !== undefined) await checkPeerSecurity(options.peerSecurity, record)
   const identity = await loadIdentity(record, joins)
   // Members may share a host, so only a single node uses the host name as its name.
   logger.identify(isMember ? identity.nodeId : hostname())

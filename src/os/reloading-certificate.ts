@@ -20,7 +20,7 @@ export type ReloadingCertificateOptions = {
   /** Further options of the TLS context. */
   readonly tls?: Omit<SecureContextOptions, keyof Pem>
   /** Returns why this node must not use a certificate, or undefined if it may. */
-  readonly problemOf?: (certificate: X509Certificate) => string | undefined
+  readonly problemOf?: (certificate: X509Certificate, trusted: readonly X509Certificate[]) => string | undefined
   readonly clock: Pick<Clock, 'epochMs' | 'monotonicMs'>
   readonly logger: Logger
 }
@@ -28,9 +28,11 @@ export type ReloadingCertificateOptions = {
 type Pem = { readonly cert: string; readonly key: string; readonly ca?: string }
 
 type Loaded = {
+  readonly pem: Pem
   readonly options: SecureContextOptions & Pem
   readonly context: SecureContext
   readonly own: X509Certificate
+  readonly trusted: readonly X509Certificate[]
 }
 
 /** A certificate, and the file that holds it. */
@@ -39,6 +41,8 @@ type Link = { readonly certificate: X509Certificate; readonly path: string }
 /** Where `sunwise cert` and Kubernetes put the authority, beside a certificate. */
 const authorityNames = ['ca.pem', 'ca.crt']
 const warningIntervalMs = 3_600_000
+/** OpenSSL's trust settings in DER: SEQUENCE { SEQUENCE { serverAuth, clientAuth } }. */
+const trustSettings = Buffer.from('3016301406082b0601050507030106082b06010505070302', 'hex')
 
 export class ReloadingCertificate {
   readonly #options: ReloadingCertificateOptions
@@ -83,6 +87,11 @@ export class ReloadingCertificate {
     return this.#loaded.own
   }
 
+  /** The certificates in the file `authority`. */
+  get trusted(): readonly X509Certificate[] {
+    return this.#loaded.trusted
+  }
+
   /** When the first certificate of the chain expires: this one, an intermediate or the authority. */
   get expiry(): Date {
     return this.#firstToExpire.certificate.validToDate
@@ -100,7 +109,7 @@ export class ReloadingCertificate {
     try {
       const pem = await readPem(this.#options.files)
       this.#authorities = await readAuthorities(this.#options.files)
-      const { cert, key, ca } = this.#loaded.options
+      const { cert, key, ca } = this.#loaded.pem
       const isChanged = pem.cert !== cert || pem.key !== key || pem.ca !== ca
       if (isChanged) this.#replace(load(this.#options, pem))
       this.#firstToExpire = this.#firstToExpireOf(this.#loaded)
@@ -180,7 +189,7 @@ function byExpiry(a: Link, b: Link): number {
   return a.certificate.validToDate.getTime() - b.certificate.validToDate.getTime()
 }
 
-function isSignedBy(certificate: X509Certificate, issuer: X509Certificate): boolean {
+export function isSignedBy(certificate: X509Certificate, issuer: X509Certificate): boolean {
   return certificate.checkIssued(issuer) && certificate.verify(issuer.publicKey)
 }
 
@@ -195,25 +204,46 @@ async function readPemFile(path: string): Promise<string> {
 }
 
 function load({ files, tls, problemOf }: ReloadingCertificateOptions, pem: Pem): Loaded {
-  const options = { ...tls, ...pem }
   try {
     const chain = certificatesOf(pem.cert)
     const [own] = chain
     if (own === undefined) throw new Error('the file has no certificate in PEM format')
-    if (pem.ca !== undefined) {
-      const authorities = certificatesOf(pem.ca)
-      const isSigned = chain.some((one) => authorities.some((by) => isSignedBy(one, by)))
-      if (!isSigned) throw new Error(`it is not signed by "${files.authority}"`)
-    }
+    const trusted = certificatesOf(pem.ca ?? '')
+    if (pem.ca !== undefined && anchorsOf(chain, trusted).length === 0)
+      throw new Error(`it is not signed by "${files.authority}". Put any intermediate authority after the certificate`)
     // OpenSSL would accept an empty key, or one of another type, and then fail every handshake.
     if (!own.checkPrivateKey(createPrivateKey(pem.key))) throw new Error('the key belongs to another certificate')
-    const problem = problemOf?.(own)
+    const problem = problemOf?.(own, trusted)
     if (problem !== undefined) throw new Error(problem)
-    return { options, context: createSecureContext(options), own }
+    const options = { ...tls, ...pem, ...(pem.ca !== undefined && { ca: trusted.map(asTrustAnchor).join('') }) }
+    return { pem, options, context: createSecureContext(options), own, trusted }
   } catch (error) {
     const message = `Cannot use the certificate "${files.certificate}" with the key "${files.key}": ${reasonOf(error)}`
     throw new SunwiseError('BAD_CONFIG', message, { cause: error })
   }
+}
+
+/** Returns the `trusted` authorities that have signed the first certificate of `chain`, directly or through the others. */
+export function anchorsOf(chain: readonly X509Certificate[], trusted: readonly X509Certificate[]): X509Certificate[] {
+  const linked = new Set(chain.slice(0, 1))
+  for (const certificate of linked) {
+    const anchors = trusted.filter((authority) => isSignedBy(certificate, authority))
+    if (anchors.length > 0) return anchors
+    for (const issuer of chain) if (issuer.ca && isSignedBy(certificate, issuer)) linked.add(issuer)
+  }
+  return []
+}
+
+/**
+ * Returns an authority as PEM. OpenSSL ends a chain only at a root, or at a certificate with trust
+ * settings, so an intermediate gets those. A TLS server of Node ignores `allowPartialTrustChain`.
+ */
+function asTrustAnchor(authority: X509Certificate): string {
+  if (isSignedBy(authority, authority)) return authority.toString()
+  const lines = Buffer.concat([authority.raw, trustSettings])
+    .toString('base64')
+    .replace(/.{1,64}/g, '$&\n')
+  return `-----BEGIN TRUSTED CERTIFICATE-----\n${lines}-----END TRUSTED CERTIFICATE-----\n`
 }
 
 function certificatesOf(text: string): X509Certificate[] {

@@ -113,7 +113,7 @@ export class ConsoleCluster implements AsyncDisposable {
     const port = await unusedPort()
     const all = [
       ...['--name', name, '--http', `127.0.0.1:${port}`, '--admin-file', this.#adminFile, '--shards', '1'],
-      ...['--peer', peer ?? (await unusedAddress()), '--join', this.#peers.join(','), ...flags],
+      ...['--peer', peer ?? (await unusedAddress()), '--join', this.#peers.join(','), '--insecure', ...flags],
     ]
     const node = new ConsoleNode(name, port, () => new ServerProcess(join(this.#directory, name), { flags: all }))
     this.nodes.push(node)

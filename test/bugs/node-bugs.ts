@@ -8,7 +8,7 @@ import { WriteNumbers } from '../../src/model/write-numbers.ts'
 import { loadActor } from '../../src/node/data-directory/data-directory.ts'
 import { isCopiedRow } from '../../src/node/data-directory/node-record.ts'
 import { FrameDecoder, frameHeaderBytes } from '../../src/node/transport/frame.ts'
-import { isCertificateFor } from '../../src/node/transport/peer-certificates.ts'
+import { whyNotForNode } from '../../src/node/transport/peer-certificates.ts'
 import type { Bug } from './bug.ts'
 import { certificateTest, clientTest, gossipRegression } from './catchers.ts'
 import { overriding, wrap, wrapFunction } from './inject.ts'
@@ -70,7 +70,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'accepts the certificate of another node',
-    plant: () => wrapFunction(isCertificateFor, () => true),
+    plant: () => wrapFunction(whyNotForNode, () => undefined),
     test: certificateTest(': a node with the certificate of another node is refused in both directions'),
   },
   {

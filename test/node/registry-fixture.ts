@@ -9,6 +9,7 @@ export function registryWith(options: Partial<MetadataRegistryOptions> = {}): Me
     record: new NodeRecord(new SimCatalog()),
     valueBytesMax: 2 ** 20,
     decide: (change) => registry.decideAlone(change),
+    checkUsersAllowed: async () => {},
     changed: async () => {},
     logger: testLog(),
     ...options,

@@ -32,3 +32,8 @@ export function pemOf({ certificate, key, authority }: CertificateFiles): { cert
   const read = (path: string): string => readFileSync(path, 'utf8')
   return { cert: read(certificate), key: read(key), ca: read(authority) }
 }
+
+/** Returns the flags with which a node uses the files for its peer port. */
+export function peerFlagsOf({ certificate, key, authority }: CertificateFiles): string[] {
+  return ['--peer-cert', certificate, '--peer-key', key, '--peer-ca', authority]
+}

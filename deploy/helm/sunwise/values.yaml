@@ -38,8 +38,8 @@ shards: 1
 tls:
   # A secret with tls.crt, tls.key and ca.crt, for clients. Default: NAME-tls.
   secretName: ""
-  # A secret with the same keys, for connections between nodes. Its authority must sign for nothing
-  # but this cluster. Default: the secret for clients.
+  # A secret with the same keys, for connections between nodes. Its certificate needs the URI
+  # sunwise:node, unless `sunwise cert` has made its authority. Default: the secret for clients.
   peerSecretName: ""
   # The name that the setup job and Prometheus expect in the certificate. Default: NAME.NAMESPACE.svc.
   serverName: ""

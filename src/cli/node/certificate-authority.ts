@@ -1,5 +1,5 @@
 /**
- * Issues X.509 certificates. Only `sunwise cert` loads this file and its library.
+ * Issues X.509 certificates. Only `sunwise cert` and `dev` load this file and its library.
  *
  * Keys are ECDSA on P-256, because browsers do not accept Ed25519.
  */
@@ -19,6 +19,7 @@ import {
   X509Certificate,
   X509CertificateGenerator,
 } from '@peculiar/x509'
+import { nodeUri, ownAuthorityName } from '../../node/transport/peer-certificates.ts'
 
 /** A certificate and its private key, as PEM. */
 export type PemPair = { readonly certificate: string; readonly key: string }
@@ -57,7 +58,7 @@ export async function createAuthority(): Promise<PemPair> {
   const keys = await newKeys()
   const certificate = await X509CertificateGenerator.createSelfSigned({
     // Trust stores find an authority by its name, so two authorities must not share one.
-    name: [{ CN: [`Sunwise authority ${randomBytes(4).toString('hex')}`] }],
+    name: [{ CN: [`${ownAuthorityName} ${randomBytes(4).toString('hex')}`] }],
     notBefore: new Date(Date.now() - backdateMs),
     notAfter: new Date(Date.now() + authorityDays * dayMs),
     signingAlgorithm: algorithm,
@@ -103,7 +104,7 @@ export async function issueCertificate(
       basicConstraints({ isAuthority: false }),
       new KeyUsagesExtension(KeyUsageFlags.digitalSignature, isCritical),
       new ExtendedKeyUsageExtension(purposes),
-      new SubjectAlternativeNameExtension([...names]),
+      new SubjectAlternativeNameExtension([...names, ...(isNode ? [{ type: 'url', value: nodeUri } as const] : [])]),
       await SubjectKeyIdentifierExtension.create(keys.publicKey),
       ...(issuerKeyId === undefined ? [] : [new AuthorityKeyIdentifierExtension(issuerKeyId)]),
     ],

@@ -5,6 +5,8 @@
  * All nodes start at the same time and list each other as seeds. Their ports are chosen before any
  * node starts (dev-ports.ts). If there is no cluster yet, n1 founds one with all nodes.
  *
+ * Without `--peer-cert` and `--insecure`, they get a certificate (dev-certificates.ts).
+ *
  * A node that crashes or is killed is restarted after a few seconds, while the others keep serving.
  * If it keeps failing, or fails before the cluster is ready, all nodes stop with exit code 1.
  * `<data directory>/n1.pid` has the process id of n1, so that users can kill it. If they also
@@ -20,6 +22,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { SunwiseError } from '../../base/errors.ts'
 import type { HttpClient } from '../../client/http-client.ts'
 import type { DevLink } from '../../cluster/status.ts'
+import type { CertificateFiles } from '../../config.ts'
 import { memoryWarningOf } from '../../node/memory-limit.ts'
 import { EventLog, type LoggedEvent } from '../../node/monitoring/event-log.ts'
 import { sizesOf } from '../../node/node-config.ts'
@@ -32,6 +35,7 @@ import { directoryClient } from '../directory-client.ts'
 import type { ExitCode } from '../failure.ts'
 import { integerFrom, type SettingName, SettingTable } from '../settings.ts'
 import { note, printLine } from '../terminal.ts'
+import { devCertificates } from './dev-certificates.ts'
 import type { DevLinkRequest } from './dev-link.ts'
 import {
   consecutiveAddresses,
@@ -120,6 +124,11 @@ function commonWords({ options }: CommandContext): string[] {
   return words
 }
 
+function peerFlagsOf(files: CertificateFiles | undefined): string[] {
+  if (files === undefined) return []
+  return [`--peer-cert=${files.certificate}`, `--peer-key=${files.key}`, `--peer-ca=${files.authority}`]
+}
+
 function checkSettings({ settings }: CommandContext, { count, sites }: DevLayout): void {
   const { peer, advertise, name, site, zone, manualJoin, replaces, dataDir } = settings
   const isOwn =
@@ -133,7 +142,7 @@ function checkSettings({ settings }: CommandContext, { count, sites }: DevLayout
   if (sites !== undefined && settings.peerCert !== '')
     throw new SunwiseError(
       'BAD_CONFIG',
-      '--sites cannot be combined with --peer-cert, because the simulated link reads the traffic: leave it out',
+      '--sites cannot be combined with --peer-cert, because the simulated link decrypts the traffic: leave it out',
     )
   const kept = readDevSites(dataDir!)
   if (existsSync(join(dataDir!, nameOf(0))) && String(kept) !== String(sites)) {
@@ -201,7 +210,12 @@ class DevCluster {
   #isStopping = false
   #hasFailed = false
 
-  constructor(context: CommandContext, { count, sites }: DevLayout, links: PeerLinks | undefined) {
+  constructor(
+    context: CommandContext,
+    { count, sites }: DevLayout,
+    links: PeerLinks | undefined,
+    certificates: CertificateFiles | undefined,
+  ) {
     this.#sites = sites
     this.#links = links
     this.#context = context
@@ -210,7 +224,12 @@ class DevCluster {
     this.#directory = context.settings.dataDir!
     const { memoryBytes, shards, warning } = devSizes(context.settings, count)
     if (warning !== undefined) this.logger.emit('memory.overcommitted', warning)
-    this.#words = [`--memory=${memoryBytes}`, `--shards=${shards}`, ...commonWords(context)]
+    this.#words = [
+      `--memory=${memoryBytes}`,
+      `--shards=${shards}`,
+      ...commonWords(context),
+      ...peerFlagsOf(certificates),
+    ]
     this.#ports = [...readPeerPorts(this.#directory)]
   }
 
@@ -474,8 +493,11 @@ export async function devClusterCommand(context: CommandContext, layout: DevLayo
   checkSettings(context, layout)
   mkdirSync(settings.dataDir!, { recursive: true })
   terminal.serveOthers()
-  using links = layout.sites && new PeerLinks(siteRoundTripMs)
-  const cluster = new DevCluster(context, layout, links)
+  const isDecided =
+    settings.insecure || [settings.peerCert, settings.peerKey, settings.peerCa].some((path) => path !== '')
+  const certificates = isDecided ? undefined : await devCertificates(settings.dataDir!)
+  using links = layout.sites && new PeerLinks(siteRoundTripMs, certificates)
+  const cluster = new DevCluster(context, layout, links, certificates)
   let signals = 0
   onSignal(context, (signal) => {
     signals++

@@ -3,15 +3,18 @@
  * in `dev --sites`, in benchmarks and in tests, and needs no privileges.
  *
  * Each node listens on its own port but advertises a port of this proxy (`--advertise`). The proxy
- * identifies the sender of a connection by its hello, so the nodes must not use TLS with each
- * other.
+ * identifies the sender of a connection by its hello. If the nodes use TLS with each other, the
+ * proxy therefore needs a certificate of theirs, and admits only the holders of one.
  *
  * A link leads from one node to another. It can be delayed or cut. On a cut link, the data and the
  * end of a connection wait, because TCP would retransmit them.
  */
 
 import { once } from 'node:events'
+import { readFileSync } from 'node:fs'
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net'
+import { connect as connectSecurely, createServer as createSecureServer, type SecureContextOptions } from 'node:tls'
+import type { CertificateFiles } from '../../config.ts'
 import { firstPayloadIn, frameHeaderBytes } from '../../node/transport/frame.ts'
 import { handshakeBytesMax, helloCodec } from '../../node/transport/handshake.ts'
 import { peerHost } from './dev-ports.ts'
@@ -104,9 +107,15 @@ export class PeerLinks implements Disposable {
   readonly #endpoints = new Map<string, Endpoint>()
   readonly #flows = new Set<Flow>()
   readonly #sockets = new Set<Socket>()
+  readonly #tls: SecureContextOptions | undefined
 
-  constructor(roundTripMs = 0) {
+  constructor(roundTripMs = 0, files?: CertificateFiles) {
     this.roundTripMs = roundTripMs
+    this.#tls = files && {
+      cert: readFileSync(files.certificate),
+      key: readFileSync(files.key),
+      ca: readFileSync(files.authority),
+    }
   }
 
   /**
@@ -114,7 +123,14 @@ export class PeerLinks implements Disposable {
    * any free port if it is 0. Rejects with the system's error if the port is in use.
    */
   async add(node: ProxiedNode, proxyPort = 0): Promise<string> {
-    const server = createServer({ allowHalfOpen: true }, (socket) => this.#accept(node.name, socket))
+    const accept = (socket: Socket): void => this.#accept(node.name, socket)
+    const server =
+      this.#tls === undefined
+        ? createServer({ allowHalfOpen: true }, accept)
+        : createSecureServer({ ...this.#tls, allowHalfOpen: true, requestCert: true }, accept).on(
+            'tlsClientError',
+            (_error, socket) => socket.destroy(),
+          )
     await once(server.listen(proxyPort, peerHost), 'listening')
     // If a connection cannot be accepted, its node retries.
     server.on('error', () => {})
@@ -218,7 +234,8 @@ export class PeerLinks implements Disposable {
   }
 
   #join(from: string, to: string, socket: Socket, head: Uint8Array): void {
-    const target = connect({ host: peerHost, port: this.#endpoints.get(to)!.port, allowHalfOpen: true })
+    const way = { host: peerHost, port: this.#endpoints.get(to)!.port, allowHalfOpen: true }
+    const target = this.#tls === undefined ? connect(way) : connectSecurely({ ...way, ...this.#tls })
     this.#keep(target)
     // Nodes keep reconnecting during a cut. Without this, a long cut would use up the descriptors.
     const dropIfAbandoned = (): void => {

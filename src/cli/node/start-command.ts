@@ -128,6 +128,7 @@ export async function startCommand(
     }
   })
   context.cleanup.defer(release)
+  const peerSecurity = { certificates, insecure: settings.insecure }
   const options: ServerOptions = {
     directory: dataDir,
     http: settings.http,
@@ -154,9 +155,9 @@ export async function startCommand(
       : {
           openPeers: async (options) => {
             const { tcpPeers } = await import('../../node/member/tcp-peers.ts')
-            const { insecure } = settings
-            return tcpPeers({ listen: peer, listed: join, advertise, certificates, insecure })(options)
+            return tcpPeers({ listen: peer, listed: join, advertise, ...peerSecurity })(options)
           },
+          peerSecurity,
           join,
           name: name === '' ? undefined : name,
           site: site === '' ? undefined : site,

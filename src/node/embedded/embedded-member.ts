@@ -40,9 +40,9 @@ export type MemberOptions = {
   readonly manualJoin?: boolean | undefined
   /** Name or id of a member that will not come back. This store takes its place. */
   readonly replaces?: string
-  /** PEM files with which nodes authenticate each other. Required on any address but loopback. */
+  /** PEM files with which nodes authenticate each other. Required with users, and on any address but loopback. */
   readonly peerCertificates?: CertificateFiles
-  /** Allows addresses other than loopback without certificates, and `http` without users. */
+  /** Allows users and addresses other than loopback without certificates, and `http` without users. */
   readonly insecure?: boolean | undefined
 }
 

@@ -51,7 +51,17 @@ async function begin(data: EmbeddedData): Promise<Running> {
   }
   const isMember = cluster !== undefined
   const joins = Boolean(cluster?.join.length)
-  const node = await Node.start({ config, frontEnd: true, isMember, joins, salvage: false, logger, onFatal })
+  const peerSecurity = cluster?.peerSecurity
+  const node = await Node.start({
+    config,
+    frontEnd: true,
+    isMember,
+    joins,
+    peerSecurity,
+    salvage: false,
+    logger,
+    onFatal,
+  })
   let member: MemberRunner | undefined
   const close = async (): Promise<void> => {
     await member?.close()
@@ -72,7 +82,7 @@ async function begin(data: EmbeddedData): Promise<Running> {
 
 async function clusterOptionsOf({ peers, ...placement }: EmbeddedMember): Promise<ClusterOptions> {
   const { tcpPeers } = await import('../member/tcp-peers.ts')
-  return { ...placement, openPeers: tcpPeers(peers) }
+  return { ...placement, openPeers: tcpPeers(peers), peerSecurity: peers }
 }
 
 let ending: Promise<void> | undefined

@@ -2,6 +2,7 @@
 
 import { SunwiseError } from '../../base/errors.ts'
 import { type Upgrade, upgradeCluster } from '../../cluster/cluster-upgrade.ts'
+import type { GatheredReports } from '../../cluster/reports.ts'
 import type { MetadataChange, Topology } from '../../cluster/topology/topology.ts'
 import { changeMetadata } from '../../cluster/topology/transitions.ts'
 import type { Handler, RequestFrame } from '../../engine/frames/request-frame.ts'
@@ -13,6 +14,7 @@ import { settled } from '../../os/settled.ts'
 import type { NodeThread, NodeThreadRequest } from '../../threads/request-link.ts'
 import type { Decision } from '../metadata-registry.ts'
 import type { Node } from '../node.ts'
+import { firstUserRefused, openPortFigure } from '../peer-security.ts'
 import type { AppliedMetadata } from './applied-metadata.ts'
 import { ClusterAdmin } from './cluster-admin.ts'
 import type { MemberObserver } from './member-observer.ts'
@@ -100,6 +102,17 @@ export class MemberRequests implements NodeThread {
     const nowMs = this.#node.time.clock.monotonicMs()
     await new Promise((resolve) => gate.sync.waitForMembers(member.topology!.epoch, nowMs, resolve))
     return upgrade
+  }
+
+  /** Rejects if the cluster has no users, and one of the nodes that respond has an open peer port. */
+  async checkUsersAllowed(): Promise<void> {
+    if (this.#gate === undefined) throw this.#notReady()
+    const member = this.#lifecycle.member!
+    const { users, members, waiting } = member.topology!
+    if (users.length > 0) return
+    const reports = await new Promise<GatheredReports>((resolve) => member.gather({}, resolve, waiting))
+    const open = [...members, ...waiting].filter(({ nodeId }) => reports.get(nodeId)?.figures[openPortFigure] === 1)
+    if (open.length > 0) throw firstUserRefused(open.map(({ name, nodeId }) => name ?? nodeId).sort())
   }
 
   /** Proposes a change of metadata. Resolves when every reachable member uses the result. */

@@ -20,6 +20,7 @@ export function memberRole({ lifecycle, observer, requests, listeners, peers }: 
     observer,
     metricSources: () => ({ member: lifecycle.member, peers: peers()?.traffic() }),
     decideMetadata: (change) => requests.decideMetadata(change),
+    checkUsersAllowed: () => requests.checkUsersAllowed(),
     raiseVersion: (requester) => requests.raiseVersion(requester),
     serveApi: (serving) => listeners.serveApi(serving),
     // The `ClusterMember` maintains the clock in its own ticks, together with the other members.

@@ -17,7 +17,7 @@ import { bindErrorOf } from '../../os/address.ts'
 import type { ReloadingCertificate } from '../../os/reloading-certificate.ts'
 import { DescriptorGuard } from '../../os/resource-limits.ts'
 import { type Address, formatAddress } from './peer-address.ts'
-import { isCertificateFor } from './peer-certificates.ts'
+import { hasExpiredAnchor, whyNotForNode } from './peer-certificates.ts'
 
 export type PeerSocketsOptions = {
   /** Undefined: connections are not encrypted. */
@@ -84,9 +84,11 @@ export class PeerSockets {
 
   /** Returns whether the other end's certificate is valid for `nodeId`. Always true without certificates. */
   isProven(socket: Socket, nodeId: string): boolean {
-    if (this.#options.certificates === undefined) return true
+    const { certificates } = this.#options
+    if (certificates === undefined) return true
     const certificate = socket instanceof TLSSocket ? socket.getPeerX509Certificate() : undefined
-    return certificate !== undefined && isCertificateFor(certificate, nodeId)
+    if (certificate === undefined || hasExpiredAnchor(certificate, certificates.trusted)) return false
+    return whyNotForNode(certificate, certificates.trusted, nodeId) === undefined
   }
 
   /** Uses changed certificates for new connections. */

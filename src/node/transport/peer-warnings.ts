@@ -80,7 +80,8 @@ const problemTexts: { readonly [Problem in PeerProblem]: string } = {
   memory: 'there is no memory left for its messages',
   cluster: 'it belongs to another cluster',
   sameNode: 'it has the id of this node: a data directory was copied',
-  certificate: 'its certificate is for another node, or only for connections of clients',
+  certificate:
+    'one of the two certificates lacks the URI sunwise:node, is for another node or only for clients, or has an expired authority',
   full: 'it has reached its connection limit',
   closing: 'it is stopping',
   handshakeTimeout: 'it did not finish the handshake in time',

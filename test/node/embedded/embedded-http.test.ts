@@ -14,8 +14,8 @@ const small = { memoryBytes: 192 * 2 ** 20, durability: 'os' } as const
 
 for (const [kind, options] of [
   ['alone', { shards: 1 }],
-  ['as a member with one shard', { shards: 1, peer: '127.0.0.1:0' }],
-  ['as a member with two shards', { shards: 2, peer: '127.0.0.1:0' }],
+  ['as a member with one shard', { shards: 1, peer: '127.0.0.1:0', insecure: true }],
+  ['as a member with two shards', { shards: 2, peer: '127.0.0.1:0', insecure: true }],
 ] as const) {
   test(`open() with \`http\` serves keys and metrics to users, ${kind} (slow)`, async () => {
     const root = temporaryDirectory()

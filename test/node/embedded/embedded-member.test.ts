@@ -32,10 +32,14 @@ async function haveAll(stores: readonly LocalStore[]): Promise<boolean> {
 }
 
 test('open() with `join` makes applications members: each serves all keys, and what one has written all have (slow)', async () => {
-  await using first = await openAt('first', { peer: '127.0.0.1:0' })
+  await using first = await openAt('first', { peer: '127.0.0.1:0', insecure: true })
   await first.put('before', 'there')
   const log: string[] = []
-  await using second = await openAt('second', { join: [first.peerAddress!], logger: applicationLogger(log) })
+  await using second = await openAt('second', {
+    join: [first.peerAddress!],
+    insecure: true,
+    logger: applicationLogger(log),
+  })
   assert.equal(textOf((await second.get('before'))?.value), 'there')
   await until('Both have a replica of every key', () => haveAll([first, second]))
 

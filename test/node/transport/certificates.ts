@@ -56,13 +56,13 @@ export class Authority {
 
   /**
    * Issues a certificate for nodes with these ids, or for any node if there are none. `names` are
-   * further alternative names, as URIs.
+   * further alternative names, as URIs. With only those, the certificate is for another service.
    */
   issue(nodeIds: readonly string[] = [], names: readonly string[] = [], endsMs = Date.now() + 30 * dayMs): Issued {
     const { publicKey, privateKey } = generateKeyPairSync('ed25519')
     const uris = [...names, ...nodeIds.map((nodeId) => `sunwise:node:${nodeId}`)]
-    const alternatives = uris.map((uri) => der(Tag.uri, Buffer.from(uri)))
-    const extensions = uris.length === 0 ? extension('551d13') : extension('551d11', ...alternatives)
+    const alternatives = (uris.length === 0 ? ['sunwise:node'] : uris).map((uri) => der(Tag.uri, Buffer.from(uri)))
+    const extensions = extension('551d11', ...alternatives)
     return {
       certificate: this.#sign(`node ${this.#issued}`, publicKey, endsMs, extensions),
       key: privateKey.export({ type: 'pkcs8', format: 'pem' }).toString(),

@@ -11,7 +11,7 @@ import { supportedVersions } from '../../../src/cluster/cluster-version.ts'
 import { type CertificateFiles, ConnectionLimits, PeerLimits } from '../../../src/config.ts'
 import { encodeFrame, FrameType } from '../../../src/node/transport/frame.ts'
 import { helloCodec, welcomeCodec } from '../../../src/node/transport/handshake.ts'
-import { isCertificateFor } from '../../../src/node/transport/peer-certificates.ts'
+import { whyNotForNode } from '../../../src/node/transport/peer-certificates.ts'
 import type { PeerTransportOptions } from '../../../src/node/transport/peer-transport.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { createCertificate } from '../../support/certificates.ts'
@@ -62,11 +62,15 @@ async function impersonate(
   return { address, dial, heard: () => heard }
 }
 
-test('A certificate with node ids is valid only for those nodes, one without ids for any node', () => {
+test('A certificate with node ids is valid only for those nodes, one with sunwise:node for any node', () => {
   const isFor = (nodeIds: string[], names: string[] = []): boolean =>
-    isCertificateFor(new X509Certificate(cluster.issue(nodeIds, names).certificate), idOf(1))
+    whyNotForNode(new X509Certificate(cluster.issue(nodeIds, names).certificate), [], idOf(1)) === undefined
   assert.ok(isFor([]))
-  assert.ok(isFor([], ['https://node.example/']))
+  assert.ok(isFor([], ['https://node.example/', 'sunwise:node']))
+  assert.ok(!isFor([], ['https://node.example/']))
+  assert.ok(!isFor([], ['sunwise:nodes']))
+  assert.ok(!isFor([idOf(2)], ['sunwise:node']))
+  assert.ok(!isFor([], ['https://x/, URI:sunwise:node']))
   assert.ok(isFor([idOf(1)]))
   assert.ok(isFor([idOf(2), idOf(1)]))
   assert.ok(!isFor([idOf(2)]))
@@ -154,6 +158,84 @@ test('PeerTransport: a node with the certificate of another node is refused in b
   a.transport.send(impostor.address, textOf('secret'), 'bulk')
   await until('it is not spoken to', () => a.transport.counters.problems('out', 'certificate') === 1)
   assert.equal(impostor.heard(), 0)
+})
+
+const serviceUri = ['spiffe://example.org/billing']
+
+/** Asserts that a node exchanges nothing with the holder of `files`, whichever of the two dials. */
+async function assertRefused(
+  t: TestContext,
+  { transport, come }: PeerFixture,
+  files: CertificateFiles,
+  problem: 'tls' | 'certificate',
+): Promise<void> {
+  const count = (direction: 'in' | 'out'): number => transport.counters.problems(direction, problem)
+  const [refusedIn, refusedOut, heard] = [count('in'), count('out'), come.length]
+  const other = await impersonate(t, files, idOf(3))
+  other.dial(transport.port)
+  await until('it is turned away', () => count('in') > refusedIn)
+  transport.send(other.address, textOf('secret'), 'bulk')
+  await until('it is not spoken to', () => count('out') > refusedOut)
+  assert.deepEqual([other.heard(), come.length], [0, heard])
+}
+
+async function assertHeard(from: PeerFixture, to: PeerFixture): Promise<void> {
+  const before = to.come.length
+  from.transport.send(to.transport.address, textOf('x'), 'bulk')
+  await until('a node is heard', () => to.come.length > before, { explain: () => to.warnings.join('\n') })
+}
+
+test('PeerTransport: another service with a certificate of the same authority is no node', async (t) => {
+  const directory = temporaryDirectory(t)
+  const a = await open(t, 1, { certificates: writeCertificates(join(directory, 'a'), cluster.issue(), [cluster]) })
+  const service = writeCertificates(join(directory, 'service'), cluster.issue([], serviceUri), [cluster])
+  await assertRefused(t, a, service, 'certificate')
+  await assert.rejects(openPeer({ certificates: service }), /does not name itself a node.*URI sunwise:node/)
+
+  // Only an authority that the node itself trusts can be one of `sunwise cert`.
+  const namesake = new Authority('Sunwise authority 0123abcd', undefined, cluster)
+  const { certificate, key } = namesake.issue([], serviceUri)
+  const chained = { certificate: certificate + namesake.certificate, key }
+  await assertRefused(t, a, writeCertificates(join(directory, 'namesake'), chained, [cluster]), 'certificate')
+})
+
+test('PeerTransport: a certificate needs no URI if `sunwise cert` has made its authority', async (t) => {
+  const directory = temporaryDirectory(t)
+  const own = new Authority('Sunwise authority 0123abcd')
+  const filesOf = (name: string, by: Authority): CertificateFiles =>
+    writeCertificates(join(directory, name), by.issue([], serviceUri), [own, cluster])
+  const a = await open(t, 1, { certificates: filesOf('a', own) })
+  await assertHeard(await open(t, 2, { certificates: filesOf('b', own) }), a)
+  await assertRefused(t, a, filesOf('service', cluster), 'certificate')
+})
+
+test('PeerTransport: an intermediate authority admits what it has signed, and nothing else', async (t) => {
+  const directory = temporaryDirectory(t)
+  const [ours, sibling] = ['ours', 'sibling'].map((name) => new Authority(name, undefined, cluster)) as [
+    Authority,
+    Authority,
+  ]
+  const expired = new Authority('expired', Date.now() - 86_400_000, cluster)
+  let made = 0
+  const filesOf = (by: Authority, chain: readonly Authority[], trusted: readonly Authority[]): CertificateFiles => {
+    const { certificate, key } = by.issue()
+    const issued = { certificate: certificate + chain.map((each) => each.certificate).join(''), key }
+    return writeCertificates(join(directory, String(made++)), issued, trusted)
+  }
+  const a = await open(t, 1, { certificates: filesOf(ours, [], [ours, expired]) })
+  const b = await open(t, 2, { certificates: filesOf(ours, [ours, cluster], [ours]) })
+  await assertHeard(a, b)
+  await assertHeard(b, a)
+  const trustsAll = [cluster, ours]
+  await assertRefused(t, a, filesOf(sibling, [sibling, cluster], trustsAll), 'tls')
+  await assertRefused(t, a, filesOf(cluster, [ours], trustsAll), 'tls')
+  await assertRefused(t, a, filesOf(expired, [expired], trustsAll), 'certificate')
+  const below = new Authority('below ours', undefined, ours)
+  const c = await open(t, 4, { certificates: filesOf(below, [below], [ours, expired]) })
+  await assertHeard(a, c)
+  await assertHeard(c, a)
+  await assert.rejects(openPeer({ certificates: filesOf(sibling, [sibling, ours], [ours]) }), /is not signed by/)
+  await assert.rejects(openPeer({ certificates: filesOf(sibling, [ours], [cluster]) }), /is not signed by/)
 })
 
 test('PeerTransport: a certificate that is only for clients cannot act as a node in either direction (slow)', async (t) => {

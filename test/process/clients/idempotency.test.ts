@@ -16,7 +16,7 @@ test('An idempotency key counts once per user, on all nodes, also when a node di
 }, async () => {
   await using held = new AsyncDisposableStack()
   const root = temporaryDirectory()
-  const flags = ['--shards', '1', '--memory', '96mb']
+  const flags = ['--shards', '1', '--memory', '96mb', '--insecure']
   const servers = await foundCluster(
     held,
     ['a', 'b', 'c'].map((name) => ({ directory: join(root, name), flags })),

@@ -13,7 +13,7 @@ test('No metric or document shows a limited user the name or a key of another bu
   const folder = temporaryDirectory()
   const [adminFile, password] = [join(folder, 'admin'), 'correct horse battery']
   writeFileSync(adminFile, `root:${password}\n`)
-  const flags = ['--shards', '1', '--peer', '127.0.0.1:0', '--admin-file', adminFile]
+  const flags = ['--shards', '1', '--peer', '127.0.0.1:0', '--admin-file', adminFile, '--insecure']
   await using server = await ServerProcess.start(join(folder, 'data'), { flags })
   await until('the node is ready', () => server.isReady())
   const asRoot = async (method: string, path: string, body: object): Promise<string> => {

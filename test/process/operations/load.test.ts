@@ -38,7 +38,7 @@ async function untilSlow(server: ServerProcess, wanted: Partial<SlowRequest>, ac
 
 test('Load: any node names the hot key, and the queue, disk or replica that makes requests slow (nightly)', async (t) => {
   await using held = new AsyncDisposableStack()
-  const founders = ['db1', 'db2', 'db3'].map((name) => faulty(temporaryDirectory(t), 1, ['--name', name]))
+  const founders = ['db1', 'db2', 'db3'].map((name) => faulty(temporaryDirectory(t), 1, ['--name', name, '--insecure']))
   const [db1, db2, db3] = (await foundCluster(held, founders)) as [ServerProcess, ServerProcess, ServerProcess]
   const put = (server: ServerProcess, key: string) => server.request('PUT', `/v1/kv/default/${key}?w=all`, 'my-value')
 

@@ -121,7 +121,9 @@ test('revoking a token ends its use on open connections with pipelined requests 
 
 test('no password and no token appears in logs, responses, metrics, files or ps (slow)', async () => {
   const directory = temporaryPath()
-  await using server = await startWithAdmin(directory, { flags: ['--peer', '127.0.0.1:0', ...redisFlags] })
+  await using server = await startWithAdmin(directory, {
+    flags: ['--peer', '127.0.0.1:0', '--insecure', ...redisFlags],
+  })
   const { token } = await createToken(server, 'root')
   const wrong = `${password}!`
   const responses = [await manage(server, 'PUT', '/v1/users/ann', { role: 'read', password })]

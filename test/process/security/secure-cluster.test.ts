@@ -95,7 +95,6 @@ test('Secure a cluster: the commands of the page give three nodes with TLS and u
   for (const [index, [command, ...output]] of [...steps, ...recovered].entries())
     assert.equal(read(`step${index}`), output.join('\n').trim(), command!)
   assert.match(read('refused'), /FORBIDDEN/)
-  assert.doesNotMatch(stderr, /peer\.unprotected/)
   assert.equal(stderr.split('All hosts are lost soon')[0]!.match(/ ready http=https:\/\/0\.0\.0\.0:7070 /g)?.length, 3)
   assert.match(stderr, /sunwise cluster init --data-dir \//)
   for (const secret of [read('password'), read('shop.token')]) assert.ok(!(stdout + stderr).includes(secret))

@@ -8,7 +8,7 @@ import { connect as connectSecurely } from 'node:tls'
 import { examine } from '../../../src/cli/node/doctor-command.ts'
 import { connect } from '../../../src/client/connect.ts'
 import type { CertificateFiles } from '../../../src/config.ts'
-import { createCertificate, pemOf } from '../../support/certificates.ts'
+import { createCertificate, peerFlagsOf, pemOf } from '../../support/certificates.ts'
 import { range } from '../../support/concurrency.ts'
 import { lacksProgram } from '../../support/facilities.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
@@ -54,6 +54,7 @@ test('A node that needs users and joins a cluster without any accepts nobody unt
   const directory = join(root, "it's locked")
   const [port, peer] = [await unusedPort(), `127.0.0.1:${await unusedPort()}`]
   const flags = [...small, '--http', `0.0.0.0:${port}`, '--behind-tls-proxy', '--peer', peer, '--join', peer]
+  flags.push(...peerFlagsOf(await createCertificate(certs, 'locked')))
   await using node = new ServerProcess(directory, { flags })
   const readiness = async () => (await requestAt(port, false, 'GET', '/readyz').catch(() => undefined))?.body.toString()
   await until('it waits', async () => (await readiness())?.includes('waiting for a cluster') === true, node.waiting())

@@ -71,6 +71,7 @@ test('Users: a revoked token fails on all nodes when the command returns (nightl
       `db${index}`,
       '--shards',
       index === 1 ? '2' : '1',
+      '--insecure',
     ]
     return held.use(
       new ServerProcess(join(root, `db${index}`), { flags, env: { SUNWISE_ADMIN_FILE: join(root, 'admin') } }),
@@ -118,10 +119,11 @@ test('Users: a revoked token fails on all nodes when the command returns (nightl
 test('Users: concurrent requests through several nodes stay within the limit on own tokens (nightly)', async () => {
   await using held = new AsyncDisposableStack()
   const root = temporaryDirectory()
-  const founders = ['1', '2'].map((shards) => ({ directory: join(root, shards), flags: ['--shards', shards] }))
+  const founders = ['1', '2'].map((shards) => ({
+    directory: join(root, shards),
+    flags: ['--shards', shards, '--insecure'],
+  }))
   const servers = await foundCluster(held, founders)
-  const warnings = (): number[] => servers.map(({ stderr }) => stderr.match(/peer\.unprotected/g)?.length ?? 0)
-  assert.deepEqual(warnings(), [0, 0])
   const local = `--data-dir ${founders[0]!.directory} --timeout 30s`
   await succeed(`user add root --role admin ${local}`, 'open sesame')
   await succeed(`user add app --role read ${local}`, 'app sesame')
@@ -133,9 +135,6 @@ test('Users: concurrent requests through several nodes stay within the limit on 
   const { tokens } = JSON.parse((await succeed(`token list -o json ${local}`)).output)
   assert.equal(tokens.length, ClusterLimits.ownTokensMax, String(statuses))
   await succeed(`token create app ${local}`)
-
-  await until('each node warns of its peer port', () => !warnings().includes(0))
-  assert.deepEqual(warnings(), [1, 1])
 })
 
 test('Users: the commands do not repeat a secret that was passed as an argument', async () => {
