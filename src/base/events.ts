@@ -450,12 +450,6 @@ export const EventTable = {
       `No connection with ${peerLabel(f.member, f.address)}: ${f.reason}`,
     summed,
   ),
-  'peer.unprotected': warn(
-    'the store has users, but the port for other nodes has no certificates',
-    (f: { address: string }) =>
-      `The peer port ${f.address} has no certificates, so any program that reaches it can read and change ` +
-      'everything without a login. Give --peer-cert, --peer-key and --peer-ca from "sunwise cert"',
-  ),
   'peer.unresolved': warn(
     'the name of another node is not in the DNS',
     (f: Reason & { host: string }) => `Cannot look up the name "${f.host}" of a node (${f.reason}); trying again`,
