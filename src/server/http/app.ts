@@ -63,8 +63,8 @@ function routedPathOf({ url = '', method }: IncomingMessage): string {
   // A load balancer whose health check has no configured path requests `*` or `/`.
   // console-routes.ts serves `/`.
   if (path === '*' && ['GET', 'HEAD', 'OPTIONS'].includes(method ?? '')) return '/readyz'
-  // The router would match an absolute URL (`GET http://host/path`) by its path. Send it to a path
-  // without a route, where `checkRequest` refuses it.
+  // The router would match any other URL (`GET http://user@host/path`) by its path. Send it to a
+  // path without a route, where `checkRequest` refuses it.
   return path.startsWith('/') ? path.replace(/[%#]/g, encodeURIComponent) : '/no-route'
 }
 

@@ -4,12 +4,14 @@
  * route runs. The rows of a restore are left out: it reports its own failures, and sends a page that
  * was too large again in halves.
  */
+
 import type { RefusalReason } from '../../cluster/refusals.ts'
 import { ConnectionLimits } from '../../config.ts'
 import { writeKindNames, writeKinds } from '../../model/write-kinds.ts'
 import type { CountedOperation } from '../client-counters.ts'
 import type { InputQueue } from '../input-queue.ts'
 import type { HttpContext } from './http-context.ts'
+import { splitAbsoluteTarget } from './parsing/target.ts'
 
 export type RefusedRequest = {
   readonly httpContext: HttpContext
@@ -77,8 +79,9 @@ export class DroppedRequests {
     const bytes = chunk.subarray(start, start + ConnectionLimits.headerBytesMax).indexOf('\r\n\r\n')
     if (bytes < 0) return chunk.length - start < ConnectionLimits.headerBytesMax && input.join()
     const head = chunk.toString('latin1', start, start + bytes)
-    const [, method, target] = /^(?:\r\n)?([A-Z]+) (\S+) HTTP\/1\.[01]/.exec(head) ?? []
-    if (method === undefined || target === undefined || /^transfer-encoding:/im.test(head)) return false
+    const [, method, sent] = /^(?:\r\n)?([A-Z]+) (\S+) HTTP\/1\.[01]/.exec(head) ?? []
+    if (method === undefined || sent === undefined || /^transfer-encoding:/im.test(head)) return false
+    const target = splitAbsoluteTarget(sent)?.target ?? sent
     const fields = { authorization: /^authorization: *(.*)/im.exec(head)?.[1]?.trimEnd() }
     this.#request = { httpContext: this.#httpContext, remoteAddress: this.#remoteAddress, method, target, fields }
     this.#bodyBytes = Number(/^content-length: *(\d+)/im.exec(head)?.[1] ?? 0)

@@ -34,7 +34,7 @@ export function checkRequest(request: HttpRequest): void {
     )
   }
   if (!target.startsWith('/')) {
-    throw new SunwiseError('BAD_REQUEST', 'The request target is not a path; this server is not a proxy')
+    throw new SunwiseError('BAD_REQUEST', 'The request target must be a path, or an http or https URL without a login')
   }
   if (fields.repeated !== undefined) {
     throw new SunwiseError('BAD_REQUEST', `The header field ${fields.repeated} is given twice`)

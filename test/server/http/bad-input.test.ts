@@ -109,11 +109,24 @@ testEveryPath('Well-formed requests that the server does not support get a 4xx',
     ['no Host', `PUT /v1/kv/default/k HTTP/1.1\r\nContent-Length: 0\r\n${close}`, 400, 'BAD_HOST'],
     ['two Hosts', `${put}Host: localhost\r\nContent-Length: 0\r\n${close}`, 400, 'BAD_REQUEST'],
     [
-      'an absolute target',
-      `PUT http://localhost/v1/kv/default/k HTTP/1.1\r\nHost: localhost\r\n${close}`,
+      'an absolute target with a login',
+      `PUT http://ada@localhost/v1/kv/default/k HTTP/1.1\r\nHost: localhost\r\n${close}`,
       400,
       'BAD_REQUEST',
     ],
+    [
+      'another scheme',
+      `PUT ftp://localhost/v1/kv/default/k HTTP/1.1\r\nHost: localhost\r\n${close}`,
+      400,
+      'BAD_REQUEST',
+    ],
+    [
+      'an absolute target of another host',
+      `PUT http://other.example/v1/kv/default/k HTTP/1.1\r\nHost: localhost\r\n${close}`,
+      400,
+      'BAD_HOST',
+    ],
+    ['an absolute target without Host', `PUT http://localhost/v1/kv/default/k HTTP/1.1\r\n${close}`, 400, 'BAD_HOST'],
     ['the star target', `DELETE * HTTP/1.1\r\nHost: localhost\r\n${close}`, 400, 'BAD_REQUEST'],
     ['TRACE', `TRACE /v1/kv/default/k HTTP/1.1\r\nHost: localhost\r\n${close}`, 405, 'METHOD_NOT_ALLOWED'],
     [
@@ -158,6 +171,18 @@ testEveryPath('Well-formed requests that the server does not support get a 4xx',
     assert.ok(known === code || (code === 'BAD_REQUEST' && known === 'BAD_BUCKET'), `${what}: ${known}`)
     await checkAlive(harness, what)
   }
+})
+
+testEveryPath('A target in absolute form is served, and its host replaces the Host field', async (start) => {
+  await using harness = await start()
+  const request = (line: string, rest = '\r\n'): string => `${line} HTTP/1.1\r\nHost: ignored.example\r\n${rest}`
+  const text = await harness.raw([
+    request('PUT http://localhost:7070/v1/kv/default/a%2Fb?w=1', 'Content-Length: 5\r\n\r\nhello'),
+    request('GET HTTP://[::1]/v1/buckets/default'),
+    request('GET https://localhost/v1/kv/default/a%2Fb', 'Connection: close\r\n\r\n'),
+  ])
+  assert.deepEqual(statusesOf(text), [204, 200, 200])
+  assert.ok(text.endsWith('hello'), text)
 })
 
 testEveryPath('Header names like __proto__ and constructor are ordinary names', async (start) => {

@@ -118,3 +118,12 @@ export function bucketNameOf(segment: string): string {
   if (isBucketName(name)) return name
   throw new SunwiseError('BAD_BUCKET', `The bucket name ${quote(segment)} is not ${bucketNameRule}`)
 }
+
+/**
+ * Splits a target in absolute form (RFC 9112, 3.2.2), such as `http://db1:7070/v1/status`. Returns
+ * undefined for other forms, and for a URL with a login, which RFC 9110 forbids.
+ */
+export function splitAbsoluteTarget(target: string): { readonly host: string; readonly target: string } | undefined {
+  const [, host, rest = ''] = /^https?:\/\/([^/?#@]+)([/?].*)?$/i.exec(target) ?? []
+  return host === undefined ? undefined : { host, target: rest.startsWith('/') ? rest : `/${rest}` }
+}

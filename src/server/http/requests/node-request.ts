@@ -11,6 +11,7 @@ import type { Output } from '../../output.ts'
 import type { HttpContext } from '../http-context.ts'
 import { bufferOf } from '../parsing/base64.ts'
 import { RequestFields } from '../parsing/request-fields.ts'
+import { splitAbsoluteTarget } from '../parsing/target.ts'
 import { linesOf, takeFields } from '../responses/header-lines.ts'
 import type { ResponseSource, StreamConnection } from '../responses/stream-connection.ts'
 import { HttpRequest, type RequestConnection, readFields, smallResponseBytesMax, writeFields } from './http-request.ts'
@@ -39,11 +40,17 @@ export class NodeHttpRequest extends HttpRequest {
     response: ServerResponse,
   ) {
     super(httpContext, connection)
-    const { method = '', url = '', rawHeaders } = incoming
-    this.reset(method, url, new RequestFields(rawHeaders), httpContext.clock.monotonicMs())
+    const fields = new RequestFields(incoming.rawHeaders)
+    this.needsHost = incoming.httpVersionMinor !== 0
+    const absolute = splitAbsoluteTarget(incoming.url ?? '')
+    if (absolute !== undefined) {
+      incoming.url = absolute.target
+      // The target's host replaces the Host field, but HTTP/1.1 still requires that field.
+      if (fields.host !== undefined || !this.needsHost) fields.host = absolute.host
+    }
+    this.reset(incoming.method ?? '', incoming.url ?? '', fields, httpContext.clock.monotonicMs())
     this.incoming = incoming
     this.response = response
-    this.needsHost = incoming.httpVersionMinor !== 0
     const length = this.fields.contentLength
     this.hasBody = (length !== undefined && length !== '0') || this.fields.transferEncoding !== undefined
   }
