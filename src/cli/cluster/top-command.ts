@@ -34,7 +34,8 @@ const rateHeads = ['reads/s', 'writes/s', 'traffic/s']
 async function readLoad(client: HttpClient): Promise<ClusterLoad> {
   const document = await client.cluster('load')
   rowsOf(document, 'slowRequests')
-  return document as ClusterLoad
+  // A server of an earlier release counts no refusals.
+  return { refusals: [], ...(document as Omit<ClusterLoad, 'refusals'>) }
 }
 
 /** Redraws a terminal until Ctrl-C. A pipe, a file and `-o json` get the load once. */

@@ -30,6 +30,15 @@ test('top shows as many rows as fit on the screen', async () => {
   assert.deepEqual([await lastBucketOn(50), await lastBucketOn(10)], ['b19', 'b4'])
 })
 
+test('top shows what a server of an earlier release has, which counts no refusals', async () => {
+  const buckets = [{ name: 'carts' }]
+  const load = { causes: [], tags: [], summary: 'Well.', nodes: [], buckets, users: [], keys: [], slowRequests: [] }
+  await using server = new FakeServer({ 'GET /v1/load': load })
+  const terminal = new FakeTerminal()
+  await server.run(['top'], terminal)
+  assert.match(terminal.output, /Well\..*carts/s, terminal.errorText)
+})
+
 test('top keeps the causes on a screen that is too small for all tables', async () => {
   const causes = ['First', 'Second', 'Third'].map((word) => ({
     message: `${word} ${'long '.repeat(20)}end.`,
