@@ -1,6 +1,7 @@
 /** The input of every command: its process, the settings, and its own unparsed options. */
 import { durationExpected, parseDurationMs } from '../base/duration.ts'
 import { SunwiseError } from '../base/errors.ts'
+import { checkEncrypted } from '../client/credentials.ts'
 import { HttpClient } from '../client/http-client.ts'
 import type { Durability } from '../config.ts'
 import { levelNames } from '../model/names.ts'
@@ -30,7 +31,7 @@ export function clientOf(context: CommandContext, connectionsMax = 8): HttpClien
  * flag counts, because containers set the variable for their own server.
  */
 function createClient(context: CommandContext, connectionsMax: number): HttpClient {
-  const { endpoint, bucket, timeout } = context.settings
+  const { endpoint, bucket, timeout, insecure } = context.settings
   const directory = textOption(context, 'dataDir')
   if (directory !== undefined) {
     if (context.options['endpoint'] !== undefined)
@@ -42,8 +43,14 @@ function createClient(context: CommandContext, connectionsMax: number): HttpClie
   const given = (['tokenFile', 'user', 'passwordFile', 'ca'] as const)
     .filter((name) => context.options[name] !== undefined || environment[SettingTable[name].env] === undefined)
     .filter((name) => context.settings[name] !== '')
-  const credentials = Object.fromEntries(given.map((name) => [name, context.settings[name]]))
+  const credentials = { ...Object.fromEntries(given.map((name) => [name, context.settings[name]])), insecure }
   return new HttpClient({ endpoint, bucket, timeoutMs: timeout, connectionsMax, credentials, environment })
+}
+
+/** Call this before a secret goes into a request's body. @throws SunwiseError `BAD_CONFIG` as for credentials */
+export function checkEndpointsEncrypted(context: CommandContext): void {
+  if (textOption(context, 'dataDir') !== undefined) return
+  for (const url of context.settings.endpoint) checkEncrypted(url, context.settings, {})
 }
 
 /** Calls `listener` for each signal until the command ends. See `Terminal.onSignal`. */

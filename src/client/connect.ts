@@ -70,6 +70,7 @@ const optionsOfConnect = new OptionValidator<ConnectOptions>(
     password: true,
     passwordFile: true,
     ca: true,
+    insecure: true,
     timeoutMs: true,
     connectionsMax: true,
     attemptsMax: true,

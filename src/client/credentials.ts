@@ -4,6 +4,7 @@
  */
 
 import { SunwiseError } from '../base/errors.ts'
+import { isLocalDestination } from '../os/address.ts'
 import { decodeFile, pemText, readTextSync } from '../os/text.ts'
 
 export type Credentials = {
@@ -22,6 +23,8 @@ export type Credentials = {
    * `SUNWISE_CA`, or else the authorities that Node trusts.
    */
   readonly ca?: string | Uint8Array | undefined
+  /** Allows credentials with an `http://` endpoint on another machine. Default: `SUNWISE_INSECURE`. */
+  readonly insecure?: boolean | undefined
 }
 
 export type Environment = Readonly<Record<string, string | undefined>>
@@ -39,7 +42,7 @@ const withoutLineEnd = (text: string): string => text.replace(/[\r\n]+$/, '')
 /** Copies the variables that a client reads. Deno may deny the access to some, which then count as unset. */
 export function processEnvironment(): Environment {
   const copy: Record<string, string | undefined> = {}
-  for (const name of ['TOKEN', 'TOKEN_FILE', 'USER', 'PASSWORD', 'PASSWORD_FILE', 'CA']) {
+  for (const name of ['TOKEN', 'TOKEN_FILE', 'USER', 'PASSWORD', 'PASSWORD_FILE', 'CA', 'INSECURE']) {
     try {
       copy[`SUNWISE_${name}`] = process.env[`SUNWISE_${name}`]
     } catch {}
@@ -125,6 +128,19 @@ export function authorizationOf(url: URL, given: Credentials, environment: Envir
   // Dockerfiles use SUNWISE_USER for the account of the process, so it counts only with a password.
   const found = password()
   return found === undefined ? undefined : inherit(basic(inheritedUser, found))
+}
+
+/**
+ * Call this before a secret is sent to `url`.
+ *
+ * @throws SunwiseError `BAD_CONFIG` if it would cross the network in clear, and that is not allowed
+ */
+export function checkEncrypted(url: URL, { insecure }: Pick<Credentials, 'insecure'>, environment: Environment): void {
+  if (insecure !== undefined && typeof insecure !== 'boolean') throw refusal('insecure must be true or false')
+  if (url.protocol === 'https:' || isLocalDestination(url.hostname)) return
+  if (insecure ?? /^(true|1)$/i.test(environment['SUNWISE_INSECURE']?.trim() ?? '')) return
+  const advice = 'Use https://. If you trust the network, set the option insecure, --insecure or SUNWISE_INSECURE=true'
+  throw refusal(`Cannot send credentials to ${url.origin}: they would cross the network in clear. ${advice}`)
 }
 
 /**

@@ -28,7 +28,14 @@ import { partitionOfKey } from '../model/slots.ts'
 import { performance, setImmediate } from '../os/real-time.ts'
 import type { HttpCall, LatencyClass } from './call.ts'
 import { Circuit } from './circuit.ts'
-import { authorityOf, authorizationOf, type Credentials, type Environment, withoutSecrets } from './credentials.ts'
+import {
+  authorityOf,
+  authorizationOf,
+  type Credentials,
+  checkEncrypted,
+  type Environment,
+  withoutSecrets,
+} from './credentials.ts'
 import { type Attempt, HttpConnection, pipelinedBodyBytesMax, type Target, type Tunnel } from './http-connection.ts'
 import { Liveness } from './liveness.ts'
 import type { HttpResponse } from './response-parser.ts'
@@ -116,7 +123,7 @@ export class Endpoint {
 
   /**
    * @throws SunwiseError `BAD_CONFIG` if `address` is not an http or https URL, has a query or a
-   *   fragment, or the credentials are invalid
+   *   fragment, or the credentials are invalid or would cross the network in clear
    */
   constructor(
     address: string | URL,
@@ -135,6 +142,7 @@ export class Endpoint {
     }
     this.#readCredentials = () => {
       const authorization = authorizationOf(url, credentials, environment)
+      if (authorization !== undefined) checkEncrypted(url, credentials, environment)
       const commonLines = ` HTTP/1.1\r\nhost: ${url.host}\r\n${authorization ? `authorization: ${authorization}\r\n` : ''}`
       return { commonLines, ca: authorityOf(url, credentials, environment) }
     }

@@ -15,6 +15,7 @@ import { Keyspace } from '../../model/redis/keyspace.ts'
 import { withoutIndex } from '../../model/versions/collection-format.ts'
 import type { Content } from '../../model/versions/mutation.ts'
 import { formatAddress } from '../../node/transport/peer-address.ts'
+import { isLocalDestination } from '../../os/address.ts'
 import { bucketOfDatabase, databaseCount } from '../../server/redis/databases.ts'
 import { type CommandContext, textOption } from '../command-context.ts'
 import { redisBucketIn } from '../document.ts'
@@ -57,6 +58,14 @@ function parseUrl(text: string, passwordDefault: string | undefined) {
   }
 }
 
+/** @throws SunwiseError `BAD_CONFIG` if the password would cross the network in clear */
+function checkLogin({ settings }: CommandContext, server: RedisSourceServer): void {
+  if (server.password === '' || server.tlsName !== undefined || isLocalDestination(server.host) || settings.insecure)
+    return
+  const problem = `Cannot send the password to Redis at ${formatAddress(server)}: it would cross the network in clear`
+  throw new SunwiseError('BAD_CONFIG', `${problem}. Use rediss://, or add --insecure if you trust the network`)
+}
+
 /**
  * Returns the server itself, or the primaries of its cluster, which it names on stderr. They get
  * the login of the URL. So they must be on the host of the URL, or on one that the user has
@@ -67,6 +76,7 @@ async function primariesOf(
   context: CommandContext,
   server: RedisSourceServer,
 ): Promise<{ servers: RedisSourceServer[]; slots?: Slots }> {
+  checkLogin(context, server)
   using redis = await RedisConnection.open(server, 0)
   const info = await redis.call('INFO', 'cluster')
   if (!info.includes('cluster_enabled:1')) return { servers: [server] }
@@ -79,6 +89,7 @@ async function primariesOf(
     const advice = `To read from them with the same login, add --cluster-hosts ${[...hosts].join(',')}`
     throw new SunwiseError('BAD_CONFIG', `${what}. ${advice}`)
   }
+  for (const each of all) checkLogin(context, each)
   const primaries = new Map(all.map((each) => [formatAddress(each), each]))
   note(context.terminal, `reading the primaries of a Redis Cluster: ${[...primaries.keys()].join(', ')}`)
   return { servers: primaries.size === 0 ? [server] : [...primaries.values()], slots }

@@ -1,7 +1,7 @@
 /** `user add|list|remove|password` and `token create|list|revoke`. */
 import { SunwiseError } from '../../base/errors.ts'
 import { bucketNameRule, isBucketName, isUserName, roles, userNameRule } from '../../model/names.ts'
-import { type CommandContext, clientOf, parsedOption, textOption } from '../command-context.ts'
+import { type CommandContext, checkEndpointsEncrypted, clientOf, parsedOption, textOption } from '../command-context.ts'
 import { type Row, rowsOf, show } from '../document.ts'
 import { escapeCommands, note } from '../terminal.ts'
 import { textTable } from '../text-table.ts'
@@ -16,6 +16,7 @@ export async function userAddCommand(context: CommandContext, name: string): Pro
   const given = textOption(context, 'buckets')
   const expectedBuckets = `'*' or comma-separated names of ${bucketNameRule}`
   const buckets = given === '*' ? null : parsedOption(context, 'buckets', parseBuckets, expectedBuckets)
+  checkEndpointsEncrypted(context)
   const client = clientOf(context)
   const users = given === undefined ? rowsOf((await client.admin('GET', 'users')).document, 'users') : []
   const limit = users.find((user) => user['name'] === name)?.['buckets']
@@ -45,6 +46,7 @@ export async function userRemoveCommand(context: CommandContext, name: string): 
 
 export async function userPasswordCommand(context: CommandContext, name: string): Promise<void> {
   checkName(name)
+  checkEndpointsEncrypted(context)
   const client = clientOf(context)
   const password = await readNewPassword(context.terminal, name)
   const { document } = await client.admin('PUT', `users/${name}/password`, { password })
