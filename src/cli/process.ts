@@ -48,8 +48,8 @@ process.stderr.on('error', () => {})
 // `dev --nodes` starts its nodes with an IPC channel. Such a node stops when its parent exits.
 if (process.channel !== undefined) process.once('disconnect', () => process.kill(process.pid, 'SIGTERM'))
 
-// The title replaces the arguments that `ps` shows, and with them a password in an endpoint.
-if (/--endpoint[= ]\S*@/.test(process.argv.join(' '))) process.title = 'sunwise'
+// The title replaces the arguments that `ps` shows, and with them a password in an endpoint or a URL.
+if (/--endpoint[= ]\S*@|:\/\/.*@/s.test(process.argv.join(' '))) process.title = 'sunwise'
 
 // Loaded only by the commands that need them.
 const startServer: StartServer = async (options) => {

@@ -8,8 +8,13 @@ import { styleText } from 'node:util'
 import { commanding, escapeLine } from '../base/control-characters.ts'
 import { textOfBytes } from '../client/api/key-bytes.ts'
 
-/** An output stream that may be a terminal. */
-export type OutputStream = Writable & { readonly isTTY?: boolean; readonly columns?: number; readonly rows?: number }
+/** An output stream that may be a terminal, or have a file descriptor. */
+export type OutputStream = Writable & {
+  readonly fd?: number
+  readonly isTTY?: boolean
+  readonly columns?: number
+  readonly rows?: number
+}
 
 /** An input stream that may be a terminal. */
 type InputStream = Readable & { readonly isTTY?: boolean }
