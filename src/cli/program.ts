@@ -15,6 +15,7 @@ import { devNodesMax } from './node/dev-ports.ts'
 import type { DeepCheck } from './node/doctor-command.ts'
 import type { StartServer } from './node/start-command.ts'
 import { checkPath } from './paths.ts'
+import { protectOutput } from './private-output.ts'
 import {
   configVariable,
   type OutputFormat,
@@ -33,9 +34,11 @@ export type Machinery = {
   readonly deepCheck?: DeepCheck
 }
 
-const connectionSettings = ['endpoint', 'tokenFile', 'user', 'passwordFile', 'ca', 'timeout'] as const
+const connectionSettings = ['endpoint', 'tokenFile', 'user', 'passwordFile', 'ca', 'insecure', 'timeout'] as const
 const clientSettings: readonly SettingName[] = [...connectionSettings, 'bucket']
-const serverSettings = settingNames.filter((name) => name !== 'output' && !clientSettings.includes(name))
+const serverSettings = settingNames.filter(
+  (name) => name === 'insecure' || (name !== 'output' && !clientSettings.includes(name)),
+)
 
 /** Default data directory of commands that work with the data of `dev`. */
 const devDirectory: Partial<Record<SettingName, string>> = { dataDir: './data/dev' }
@@ -197,6 +200,7 @@ export function buildProgram(terminal: Terminal, machinery: Machinery, done: (co
           const context = { ...contextOf(terminal, options, fallbacks), cleanup }
           output = context.output
           checkWords(command)
+          protectOutput(terminal, `${parent === program ? '' : `${parent.name()} `}${command.name()}`, operands[0])
           done(await action(context, ...operands))
         } catch (caught) {
           const error = explainFullDisk(

@@ -290,7 +290,7 @@ const rows = {
   },
   insecure: {
     ...toggle,
-    help: 'for labs: allow addresses other than loopback without TLS and without users, and users without --peer-cert. Existing users still apply',
+    help: 'for labs: let a server have addresses other than loopback without TLS and users, and users without --peer-cert. Let a command send credentials without TLS',
   },
   allowedHosts: {
     argument: '<names>',
