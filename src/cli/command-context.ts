@@ -49,8 +49,8 @@ function createClient(context: CommandContext, connectionsMax: number): HttpClie
 
 /** Call this before a secret goes into a request's body. @throws SunwiseError `BAD_CONFIG` as for credentials */
 export function checkEndpointsEncrypted(context: CommandContext): void {
-  if (textOption(context, 'dataDir') !== undefined) return
-  for (const url of context.settings.endpoint) checkEncrypted(url, context.settings, {})
+  if (textOption(context, 'dataDir') !== undefined || context.settings.insecure) return
+  for (const url of context.settings.endpoint) checkEncrypted(url)
 }
 
 /** Calls `listener` for each signal until the command ends. See `Terminal.onSignal`. */

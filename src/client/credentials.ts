@@ -4,7 +4,7 @@
  */
 
 import { SunwiseError } from '../base/errors.ts'
-import { isLocalDestination } from '../os/address.ts'
+import { isLocalDestination } from '../base/local-destination.ts'
 import { decodeFile, pemText, readTextSync } from '../os/text.ts'
 
 export type Credentials = {
@@ -130,15 +130,15 @@ export function authorizationOf(url: URL, given: Credentials, environment: Envir
   return found === undefined ? undefined : inherit(basic(inheritedUser, found))
 }
 
-/**
- * Call this before a secret is sent to `url`.
- *
- * @throws SunwiseError `BAD_CONFIG` if it would cross the network in clear, and that is not allowed
- */
-export function checkEncrypted(url: URL, { insecure }: Pick<Credentials, 'insecure'>, environment: Environment): void {
+/** Returns whether secrets may cross the network in clear. @throws SunwiseError `BAD_CONFIG` */
+export function isInsecure({ insecure }: Credentials, environment: Environment): boolean {
   if (insecure !== undefined && typeof insecure !== 'boolean') throw refusal('insecure must be true or false')
+  return insecure ?? /^(true|1)$/i.test(variableOf(environment, 'SUNWISE_INSECURE') ?? '')
+}
+
+/** @throws SunwiseError `BAD_CONFIG` if a secret that is sent to `url` would cross the network in clear */
+export function checkEncrypted(url: URL): void {
   if (url.protocol === 'https:' || isLocalDestination(url.hostname)) return
-  if (insecure ?? /^(true|1)$/i.test(environment['SUNWISE_INSECURE']?.trim() ?? '')) return
   const advice = 'Use https://. If you trust the network, set the option insecure, --insecure or SUNWISE_INSECURE=true'
   throw refusal(`Cannot send credentials to ${url.origin}: they would cross the network in clear. ${advice}`)
 }

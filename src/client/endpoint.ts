@@ -34,6 +34,7 @@ import {
   type Credentials,
   checkEncrypted,
   type Environment,
+  isInsecure,
   withoutSecrets,
 } from './credentials.ts'
 import { type Attempt, HttpConnection, pipelinedBodyBytesMax, type Target, type Tunnel } from './http-connection.ts'
@@ -142,7 +143,7 @@ export class Endpoint {
     }
     this.#readCredentials = () => {
       const authorization = authorizationOf(url, credentials, environment)
-      if (authorization !== undefined) checkEncrypted(url, credentials, environment)
+      if (!isInsecure(credentials, environment) && authorization !== undefined) checkEncrypted(url)
       const commonLines = ` HTTP/1.1\r\nhost: ${url.host}\r\n${authorization ? `authorization: ${authorization}\r\n` : ''}`
       return { commonLines, ca: authorityOf(url, credentials, environment) }
     }

@@ -17,12 +17,6 @@ export function isLoopback(host: string): boolean {
   return isIPv4(mapped) && mapped.startsWith('127.')
 }
 
-/** Returns whether a connection to `host` stays on this machine. An unspecified address leads to loopback. */
-export function isLocalDestination(host: string): boolean {
-  // A URL writes ::ffff:127.0.0.1 as ::ffff:7f00:1.
-  return isLoopback(host) || /^(0\.0\.0\.0|::|::ffff:7f[0-9a-f]{2}:[0-9a-f]{1,4})$/.test(normalAddress(host))
-}
-
 /** Returns the error for a failed bind of `host:port`. */
 export function bindErrorOf(host: string, port: number, error: NodeJS.ErrnoException): SunwiseError {
   if (error.code === 'EADDRINUSE') {

@@ -606,6 +606,7 @@ test('start reports that the node was removed from its cluster', async () => {
     assert.match(terminal.output, expected)
     const { openPeers: _, ...cluster } = fake.options.cluster!
     assert.deepEqual(cluster, {
+      peerSecurity: { certificates: undefined, insecure: false },
       join: ['b:7071'],
       name: undefined,
       site: undefined,

@@ -51,7 +51,7 @@ test('connect() refuses credentials for http:// on another machine, unless it is
   for (const options of refused) assert.throws(() => connect(options).close(), hasCode('BAD_CONFIG', refusal))
   const insecure = 'false' as unknown as boolean
   assert.throws(() => connect(url, { token: secret, insecure }).close(), hasCode('BAD_CONFIG'))
-  assert.deepEqual(received, [])
+  assert.equal(received.length, 0)
 
   await using client = connect(url, { token: secret, insecure: true, ...patient })
   await assert.rejects(client.get('key'))

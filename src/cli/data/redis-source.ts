@@ -8,6 +8,7 @@
  */
 
 import { SunwiseError } from '../../base/errors.ts'
+import { isLocalDestination } from '../../base/local-destination.ts'
 import type { HttpClient } from '../../client/http-client.ts'
 import { Limits } from '../../config.ts'
 import { dataCommands } from '../../model/redis/data-commands.ts'
@@ -15,7 +16,6 @@ import { Keyspace } from '../../model/redis/keyspace.ts'
 import { withoutIndex } from '../../model/versions/collection-format.ts'
 import type { Content } from '../../model/versions/mutation.ts'
 import { formatAddress } from '../../node/transport/peer-address.ts'
-import { isLocalDestination } from '../../os/address.ts'
 import { bucketOfDatabase, databaseCount } from '../../server/redis/databases.ts'
 import { type CommandContext, textOption } from '../command-context.ts'
 import { redisBucketIn } from '../document.ts'
