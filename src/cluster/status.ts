@@ -26,6 +26,19 @@ export type Problem = {
   readonly advice: string
 }
 
+/** Something that an operator should know, but that is no fault. It leaves the health as it is. */
+export type StatusNote = {
+  /** Identifies the note for scripts: `fewCopies`, `waitingNode` or `waitingNodeDown`. */
+  readonly kind: string
+  /** With `fewCopies`: the site that has fewer nodes than replicas, and the copies of a key there. */
+  readonly site?: string
+  readonly copies?: number
+  /** A clause: "each key has only 2 copies instead of 3". */
+  readonly message: string
+  /** What follows from that and what to do, as sentences. */
+  readonly advice: string
+}
+
 /** `write`: a write that adds data. */
 export const impactOperations = ['read', 'write', 'delete'] as const
 export type ImpactOperation = (typeof impactOperations)[number]
@@ -149,8 +162,16 @@ export type NodeHealing =
     }
   /** Its eviction waits. docs/operations/healing.md lists the reasons. `why` is a clause. */
   | { readonly state: 'waits'; readonly reason: string; readonly why: string; readonly advice: string }
-  /** The others rebuild its replicas. `blocked` names the nodes that this waits for, and what to do. */
-  | { readonly state: 'rebuilding'; readonly change: HealingChange; readonly blocked?: string | undefined }
+  /**
+   * The others rebuild its replicas, unless too few are left for that (`lacksNodes`). `blocked`
+   * names the nodes that this waits for, and what to do.
+   */
+  | {
+      readonly state: 'rebuilding'
+      readonly change: HealingChange
+      readonly blocked?: string | undefined
+      readonly lacksNodes?: true
+    }
 
 /** Ends the first part of a summary if every problem ends by itself. */
 export const noActionNeeded = 'You need not do anything.'
@@ -227,6 +248,8 @@ export type ClusterStatus = {
   readonly impacts: readonly Impact[]
   /** Worst first. */
   readonly problems: readonly Problem[]
+  /** Missing if the serving node is of release 0.1. */
+  readonly notes?: readonly StatusNote[]
   readonly tasks: readonly Task[]
   /** Sorted by name. Empty outside a cluster. */
   readonly sites: readonly SiteStatus[]

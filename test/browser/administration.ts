@@ -138,6 +138,7 @@ browserTest('Console: shows the plan and the risks before members change (nightl
   await open('/#/members')
   await button(page, 'Remove db3').click()
   await dialog.getByText('Only 2 of 3 nodes would be left').waitFor()
+  await dialog.getByText('only 2 copies instead of 3. One failure would stop the strong buckets').waitFor()
   await dialog.getByRole('row', { name: /db3 1,024 0/ }).waitFor()
   assert.ok(await button(page, 'Remove node').isDisabled())
   await dialog.getByLabel('I accept this risk').check()

@@ -116,14 +116,21 @@ test('A node joins after a preview, is removed by force, and rejoins only on com
   assert.deepEqual(join, { type: 'join', nodeId: b.nodeId, address: 'b:1', weight: 0.5, site: 'default', zone: '' })
   assert.deepEqual([plan['replicasToMove'], plan['isSafe'], plan['risks']], [1024, true, []])
   assert.ok((plan['bytesToMove'] as number) > 0 && (plan['etaMs'] as number) > 0)
-  assert.match(await sunwise(a, 'status --wait 1m'), /^All is well: the node is up\. New nodes wait/, 'Nothing moves')
+  assert.match(
+    await sunwise(a, 'status --wait 1m'),
+    /^All is well: the node is up\. .* waits? to be added/,
+    'Nothing moves',
+  )
   await sunwise(a, 'cluster add b:1')
   await b.joined
   assert.equal(b.memberStatus, 'member')
   await atRest(a, 2)
   assert.equal(await isReady(b), true)
 
-  assert.match(await sunwise(a, 'cluster leave b:1', 2), /risk: Only 1 of 2 nodes would be left.*\n.*pass --yes/)
+  assert.match(
+    await sunwise(a, 'cluster leave b:1', 2),
+    /risk: Only 1 of 2 nodes would be left.*\nnote: .*only 1 copy.*\n.*pass --yes/,
+  )
   await sunwise(a, `cluster leave ${b.nodeId} --dry-run`)
   assert.equal((await get(a, '/v1/cluster'))['isAtRest'], true, 'Nothing was changed')
   await cluster.stop('b')

@@ -13,6 +13,7 @@ import { shellWord } from '../../base/suggestion.ts'
 import type { HttpClient } from '../../client/http-client.ts'
 import type { ClusterChangeName } from '../../cluster/admin-requests.ts'
 import { changesBetween } from '../../cluster/cluster-version.ts'
+import type { StatusNote } from '../../cluster/status.ts'
 import { ClusterLimits, Limits } from '../../config.ts'
 import { type CommandContext, clientOf, hasSeveralNodes, textOption } from '../command-context.ts'
 import { blockedText, type Row, rowsOf, show } from '../document.ts'
@@ -35,6 +36,12 @@ async function nodesOf(
   return { nodeIds, names: nodeIds.map(names.nameOf).join(', ') }
 }
 
+/** Returns a line for each note about the cluster after a change. */
+function notesText(plan: Row): string {
+  const notes = (plan['notes'] ?? []) as readonly StatusNote[]
+  return notes.map(({ message, advice }) => `note: after this change, ${message}. ${advice}\n`).join('')
+}
+
 /** Shows the risks of a change and asks for a confirmation. @throws SunwiseError `BAD_CONFIG` without one */
 async function confirm(context: CommandContext, plan: Row): Promise<void> {
   const { terminal, output, options } = context
@@ -43,6 +50,8 @@ async function confirm(context: CommandContext, plan: Row): Promise<void> {
   if (output === 'text') {
     const label = styled(terminal, terminal.stderr, 'yellow', 'risk:')
     for (const { why } of risks) note(terminal, `${label} ${why}`)
+    // With --yes, the notes follow the result.
+    if (options['yes'] !== true && notesText(plan) !== '') note(terminal, notesText(plan).trimEnd())
   }
   if (options['yes'] === true) return
   if ((await readLine(terminal, 'Type yes to continue: ')) === 'yes') return
@@ -73,7 +82,7 @@ async function change(
   await show(
     context,
     changed,
-    () => `${done}, committed in epoch ${changed['epoch']}; ${next}\n${blockedText(changed)}`,
+    () => `${done}, committed in epoch ${changed['epoch']}; ${next}\n${blockedText(changed)}${notesText(plan)}`,
   )
 }
 
@@ -254,10 +263,8 @@ export async function clusterHomeCommand(context: CommandContext, site: string |
 }
 
 function planText(plan: Row, names: NodeNames): string {
-  const verdict =
-    rowsOf(plan, 'risks')
-      .map(({ why }) => `risk: ${why}\n`)
-      .join('') || 'no risks found\n'
+  const risks = rowsOf(plan, 'risks').map(({ why }) => `risk: ${why}\n`)
+  const verdict = (risks.join('') || 'no risks found\n') + notesText(plan)
   // The preview of a forced removal, or of removing a waiting node, has only risks.
   if (plan['nodes'] === undefined) return verdict
   const nodes = rowsOf(plan, 'nodes').map(({ nodeId, before, after, receives, bytes }) => [

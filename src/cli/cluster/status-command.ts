@@ -83,7 +83,8 @@ async function watch(context: CommandContext, client: HttpClient): Promise<ExitC
 
 /** Returns the part of a status whose change is worth printing to a pipe or a file. */
 function gistOf(status: ClusterStatus | SunwiseError): string {
-  return status instanceof SunwiseError ? status.code : status.summary + status.tasks.map(taskText).join('')
+  if (status instanceof SunwiseError) return status.code
+  return status.summary + JSON.stringify(status.notes) + status.tasks.map(taskText).join('')
 }
 
 /** Prints one status of `--watch`, or its error. Returns false if the reader of the output has gone. */
@@ -103,7 +104,7 @@ async function showUpdate(
 
 function statusText(
   terminal: Terminal,
-  { atMs, clusterVersion, health, summary, impacts, sites, nodes, problems, tasks }: ClusterStatus,
+  { atMs, clusterVersion, health, summary, impacts, sites, nodes, problems, notes = [], tasks }: ClusterStatus,
 ): string {
   const ago = (sinceMs: number): string => formatDuration(Math.max(0, atMs - sinceMs))
   // A node that has only just missed a request may be slow, so it gets no time.
@@ -126,6 +127,7 @@ function statusText(
   const sections = [
     // The summary has only the largest impacts.
     impacts.flatMap(({ message }) => (summary.includes(message.slice(1)) ? [] : `Also, ${message}.\n`)).join(''),
+    notes.map(({ message, advice }) => (summary.includes(message) ? '' : `note: ${message}. ${advice}.\n`)).join(''),
     ...ifSites(textTable(['site', 'nodes up', 'lag'], sites.map(cellsOfSite))),
     textTable(
       heads,

@@ -10,14 +10,24 @@ import { majorityOf } from './paxos.ts'
 import { acksNeeded, type Group, readGroups, readSet } from './replica-sets.ts'
 import { everySite, siteLookupOf, siteNamesOf, strongScope } from './sites.ts'
 import {
+  isRefusal,
+  isSettled,
   type PartitionState,
   placedMembers,
+  planned,
   type Topology,
   type TopologyMember,
   type TopologyRefusal,
   withSpans,
 } from './topology.ts'
-import { changedFrom, changeHome, changeMembers, changeReplicationFactor, type MemberChange } from './transitions.ts'
+import {
+  changedFrom,
+  changeHome,
+  changeMembers,
+  changeReplicationFactor,
+  finish,
+  type MemberChange,
+} from './transitions.ts'
 
 /** How many partitions a node holds, before and after the changes. */
 type NodeShare = {
@@ -41,7 +51,7 @@ type RiskCode =
   | 'UNEVEN_ZONES'
   /** Strong buckets span sites now, and would no longer survive the loss of their home. */
   | 'SPAN_ENDS'
-  /** A node that stays in the cluster does not respond. */
+  /** A node that stays in the cluster, or waits to join it, does not respond. */
   | 'NODE_DOWN'
   /** Planned moves wait for nodes that are down. */
   | 'MOVES_BLOCKED'
@@ -62,6 +72,8 @@ export type ChangePlan = {
   /** Includes moves that were planned earlier. */
   readonly replicasToMove: number
   readonly risks: readonly Risk[]
+  /** The topology with the changes, before any data has moved. */
+  readonly changed: Topology
 }
 
 /** Returns the effect of the changes, or why they are refused. Without changes: what is already planned to move. */
@@ -157,7 +169,7 @@ function replicationFactorRisks(before: Topology, factor: number): readonly Risk
 function planBetween(before: Topology, after: Topology, isAlive: (nodeId: string) => boolean): ChangePlan {
   const nodes = sharesOf(before, after)
   const replicasToMove = nodes.reduce((sum, { receives }) => sum + receives, 0)
-  return { nodes, replicasToMove, risks: risksOf(before, after, nodes, isAlive) }
+  return { nodes, replicasToMove, risks: risksOf(before, after, nodes, isAlive), changed: after }
 }
 
 /** Returns what is lost if nodes are removed by force. */
@@ -210,6 +222,21 @@ function withMovesEnded(topology: Topology): Topology {
       ? partition
       : withSpans({ ...partition, stage: 'stable', old: partition.new }, partition.newSpans, partition.newSpans)
   return { ...topology, wave: 0, isPlanDue: false, partitions: topology.partitions.map(ended) }
+}
+
+/** Returns the topology as it will be when all planned moves have ended, and all members have joined or left. */
+export function settledOf(topology: Topology): Topology {
+  const isAtRest = topology.partitions.every(isSettled) && !topology.isPlanDue
+  const moved = isAtRest ? topology : withSettled(planned(withMovesEnded(topology)))
+  const finished = finish(moved)
+  return isRefusal(finished) ? moved : finished
+}
+
+function withSettled(topology: Topology): Topology {
+  const partitions = topology.partitions.map((partition) =>
+    withSpans({ ...partition, old: partition.new }, partition.newSpans, partition.newSpans),
+  )
+  return { ...topology, partitions }
 }
 
 function sharesOf(before: Topology, after: Topology): readonly NodeShare[] {

@@ -140,7 +140,13 @@ export class ClusterAdmin {
       else done(new SunwiseError('QUORUM_NOT_MET', why, { outcome: 'none' }), undefined)
     }
     // The waiting nodes receive most of the data, so their disks matter most.
-    member.gather({}, respond, member.topology!.waiting)
+    const { waiting } = member.topology!
+    // A plan calls a silent one down, so one that may only be busy gets a second chance.
+    const respondOrRepeat = (reports: GatheredReports): void =>
+      waiting.some(({ nodeId }) => !reports.has(nodeId) && isAlive(nodeId))
+        ? member.gather({}, respond, waiting)
+        : respond(reports)
+    member.gather({}, respondOrRepeat, waiting)
   }
 
   /** Handles every change except `init`. */

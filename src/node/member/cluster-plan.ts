@@ -8,7 +8,7 @@ import { replicaBytesOf, spaceRisksOf } from '../../cluster/space-risks.ts'
 import { blockedRisks, type ChangePlan, forceRisks, planOf, type Risk } from '../../cluster/topology/change-plan.ts'
 import { explainedWithNames } from '../../cluster/topology/member-names.ts'
 import { durationMsOf } from '../../cluster/topology/move-driver.ts'
-import { movesLeft } from '../../cluster/topology/moves.ts'
+import { isAliveOrJoining, movesLeft } from '../../cluster/topology/moves.ts'
 import { hasMajority, readSet } from '../../cluster/topology/replica-sets.ts'
 import { siteLookupOf, siteNamesOf } from '../../cluster/topology/sites.ts'
 import {
@@ -21,7 +21,9 @@ import {
 } from '../../cluster/topology/topology.ts'
 import { forceRemove, type MemberChange } from '../../cluster/topology/transitions.ts'
 import { compareNames } from '../../model/names.ts'
+import { fewCopiesNotesAfter } from '../monitoring/status/few-copies.ts'
 import { changeDocument } from './cluster-report.ts'
+import { waitingLabel } from './waiting-notes.ts'
 
 export type PlanContext = {
   readonly topology: Topology
@@ -56,15 +58,19 @@ export function planDocument(
     risk,
     why: toFree === undefined ? why : `${why}. Free ${toFree} on ${nodeId}`,
   }))
-  const risks = [...siteRisks(topology, plan), ...plan.risks, ...spaceRisks].map((risk) =>
-    explainedWithNames(risk, topology),
-  )
+  const risks = [
+    ...silentJoinerRisks(topology, plan, reports),
+    ...siteRisks(topology, plan),
+    ...plan.risks,
+    ...spaceRisks,
+  ].map((risk) => explainedWithNames(risk, topology))
   const most = Math.max(0, ...plan.nodes.map(({ receives }) => receives))
   return {
     ...head,
     isPossible: true,
     isSafe: risks.length === 0,
     risks,
+    notes: fewCopiesNotesAfter(plan.changed, isAliveOrJoining(topology, isAlive)),
     replicasToMove: plan.replicasToMove,
     bytesToMove: sizeOfReplicas(plan.replicasToMove),
     etaMs: replicaBytes === undefined ? null : Math.round(durationMsOf(most, (replicaBytes / bytesPerSecond) * 1000)),
@@ -88,7 +94,14 @@ export function forcePlanDocument(
   const risks = [...forceRisks(topology, ...nodeIds), ...further, ...blockedRisks(after, isAlive)].map((risk) =>
     explainedWithNames(risk, topology),
   )
-  return { epoch, isPossible: true, isSafe: false, risks, movesLeft: movesLeft(after) }
+  return {
+    epoch,
+    isPossible: true,
+    isSafe: false,
+    risks,
+    notes: fewCopiesNotesAfter(after, isAlive),
+    movesLeft: movesLeft(after),
+  }
 }
 
 /** What this node last knew about another site. */
@@ -161,6 +174,16 @@ function unsentRisk({ site, lastContact: { sinceMs, lagMs } }: LostSite): Risk {
 /** Returns the members that sent no report. */
 export function silentOf({ members }: Topology, reports: GatheredReports): readonly string[] {
   return members.map(({ nodeId }) => nodeId).filter((nodeId) => !reports.has(nodeId))
+}
+
+/** Returns a risk for each waiting node that would join, but has sent no report. */
+function silentJoinerRisks(topology: Topology, { changed }: ChangePlan, reports: GatheredReports): readonly Risk[] {
+  return topology.waiting
+    .filter(({ nodeId }) => !reports.has(nodeId) && changed.members.some((member) => member.nodeId === nodeId))
+    .map((node) => ({
+      risk: 'NODE_DOWN',
+      why: `${waitingLabel(topology, node)} does not respond, so its join would stall until it is back. Start it first`,
+    }))
 }
 
 /** Returns a risk for each site that has replicas, and would have none. */

@@ -51,7 +51,7 @@ export function clusterDocument(
     voters: topology.voters,
     ...(barred === undefined ? {} : { barred: { voters: barred.voters, why: barred.why } }),
     members: nodesOf(topology, isAlive),
-    waiting: topology.waiting.map(({ acceptor: _, ...node }) => node),
+    waiting: topology.waiting.map(({ acceptor: _, ...node }) => ({ ...node, isAlive: isAlive(node.nodeId) })),
     evicted: topology.evicted.map(({ nodeId, name, address, site, zone, weight, eviction: { atMs } }) => ({
       nodeId,
       ...(name === undefined ? {} : { name }),

@@ -21,7 +21,9 @@ import {
 } from '../../cluster/topology/topology.ts'
 import { membersAfter } from '../../cluster/topology/transitions.ts'
 import type { MemberLifecycle } from '../../member/lifecycle/member-lifecycle.ts'
+import { plannedCopiesIn } from '../monitoring/status/few-copies.ts'
 import { listOf } from '../monitoring/status/problems.ts'
+import { replacementAdvice } from './waiting-notes.ts'
 
 /** See cluster/topology/former-members.ts. */
 export type Departure = 'removed' | 'evicted' | 'forgotten'
@@ -59,10 +61,20 @@ export function healingOf(
   const { nodeId, state } = member
   if (state === 'leaving') {
     const blocked = whyBlocked(topology, member, responds, withRemoval) ?? whyNoSpace(topology, member, reports)
-    return { state: 'rebuilding', change: changeOf(topology, member), blocked: blocked && withNames(blocked, topology) }
+    const change = changeOf(topology, member)
+    const lacksNodes = change !== 'replacement' && plannedCopiesIn(topology, member.site) < topology.replicationFactor
+    return {
+      state: 'rebuilding',
+      change,
+      blocked: blocked && withNames(blocked, topology),
+      ...(lacksNodes && { lacksNodes }),
+    }
   }
   const waits = ({ reason, why, advice }: typeof noMajority): NodeHealing => {
-    const remedy = incurable.includes(reason) ? advice : withRemoval(advice)
+    const replacement = isRemovable(topology, member, responds)
+      ? replacementAdvice(topology, member, responds)
+      : undefined
+    const remedy = incurable.includes(reason) ? advice : (replacement ?? withRemoval(advice))
     return { state: 'waits', reason, why: withNames(why, topology), advice: withNames(remedy, topology) }
   }
   const outlooks = outlooksIn(topology, reports)
@@ -137,7 +149,7 @@ function isRemovable(topology: Topology, { nodeId, site }: TopologyMember, isAli
  */
 function removalAdvice(topology: Topology, member: TopologyMember, isAlive: IsAlive): string {
   if (isRemovable(topology, member, isAlive))
-    return `Only if a node is lost for good: sunwise cluster remove ${member.nodeId}`
+    return `Only if a node is lost for good, start a new one with --replaces ${member.nodeId}, or run: sunwise cluster remove ${member.nodeId}`
   const voters = hasMajority(topology.voters, isAlive) ? [] : topology.voters
   const lost = topology.members.flatMap(({ nodeId, site }) =>
     !isAlive(nodeId) && (site === member.site || voters.includes(nodeId)) ? nodeId : [],

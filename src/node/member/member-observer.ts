@@ -25,7 +25,9 @@ import { isLasting, slownessDetail } from '../monitoring/status/slowness.ts'
 import type { NodeView } from '../monitoring/status/status-document.ts'
 import type { MemberView, NodesView } from '../monitoring/status/status-monitor.ts'
 import { partitionCountsOf } from './cluster-report.ts'
+import { DownTimes } from './down-times.ts'
 import { departureOf, healingOf } from './member-healing.ts'
+import { waitingNotes } from './waiting-notes.ts'
 
 export type MemberObserverOptions = {
   readonly wanted: Pick<MemberSettings, 'name' | 'site' | 'zone'>
@@ -56,6 +58,7 @@ export class MemberObserver implements MemberView, MemberLoad {
   readonly #lastReports = new Map<string, NodeReport>()
   /** The members that were down since their latest report. They may have restarted with other addresses. */
   readonly #outdated = new Set<string>()
+  readonly #downTimes = new DownTimes()
   #nextRefreshMs = 0
   #shown: { readonly atMs: number; readonly findings: readonly DatedFinding[] } = { atMs: 0, findings: [] }
 
@@ -96,6 +99,10 @@ export class MemberObserver implements MemberView, MemberLoad {
   get refusedJoin(): MemberView['refusedJoin'] {
     const { refusal } = this.#options.lifecycle
     return refusal && { name: this.name, site: this.site, zone: this.#options.wanted.zone, ...refusal }
+  }
+
+  get figures(): MemberView['figures'] {
+    return this.#downTimes.figures
   }
 
   get backlogs(): readonly RepairBacklog[] {
@@ -212,6 +219,7 @@ export class MemberObserver implements MemberView, MemberLoad {
   tick(): void {
     const member = this.#options.member()
     if (member === undefined) return
+    this.#downTimes.observe(member.topology!.members, member.peers.reachability, this.clock.epochMs())
     const members = new Set(member.topology!.members.map(({ nodeId }) => nodeId))
     for (const nodeId of this.#lastReports.keys()) if (!members.has(nodeId)) this.#lastReports.delete(nodeId)
     for (const nodeId of this.#outdated) if (!members.has(nodeId)) this.#outdated.delete(nodeId)
@@ -223,7 +231,7 @@ export class MemberObserver implements MemberView, MemberLoad {
     const isAnyImpaired = [...members].some((nodeId) => isImpaired(this.#currentReportOf(nodeId)))
     this.#nextRefreshMs = this.clock.monotonicMs() + (isAnyImpaired ? refresh.impairedIntervalMs : refresh.intervalMs)
     const oldest = [...unknown, ...this.#lastReports.keys()].filter((nodeId) => member.isAlive(nodeId))
-    member.reports.gather(oldest.slice(0, refresh.members), {}, (reports) => this.#remember(reports))
+    member.reports.gather(oldest.slice(0, refresh.members), {}, (reports) => this.#remember(member, reports))
   }
 
   async gather(
@@ -237,7 +245,7 @@ export class MemberObserver implements MemberView, MemberLoad {
     // Use the members from before the request. A node that joins meanwhile was not asked, and must
     // not count as down.
     const topology = member.topology!
-    const { members, partitions, epoch, waiting } = topology
+    const { members, partitions, epoch } = topology
     const nonMembers = nonMembersOf(member)
     const reports = await gatherAt(member, { sinceMs }, nonMembers)
     // Reports from after a join or an eviction do not say what happens to the members from before it.
@@ -248,7 +256,7 @@ export class MemberObserver implements MemberView, MemberLoad {
     const toReplace = refused
       .map(({ report }) => report!.refusedJoin!)
       .flatMap(({ replaces, dueInMs }) => (dueInMs === undefined ? (replaces ?? []) : []))
-    this.#remember(reports)
+    this.#remember(member, reports)
     const atMs = this.clock.epochMs()
     const earlier = atMs - this.#shown.atMs < continuityMs ? [...known, ...this.#shown.findings] : known
     const unreadable = member.peers.unreadable.recent()
@@ -278,7 +286,8 @@ export class MemberObserver implements MemberView, MemberLoad {
       refused: refused.filter(({ nodeId }) => nodeId !== this.#options.nodeId),
       findings: [...findings, ...refused.map((node) => refusalFindingOf(node, nodes, atMs))],
       receivers: new Set(moving.flatMap(({ old, new: added }) => added.filter((nodeId) => !old.includes(nodeId)))),
-      waiting: waiting.length,
+      topology,
+      waitingNotes: waitingNotes(topology, (nodeId) => member.isAlive(nodeId)),
     }
   }
 
@@ -324,7 +333,9 @@ export class MemberObserver implements MemberView, MemberLoad {
     return this.#outdated.has(nodeId) ? undefined : this.#lastReports.get(nodeId)
   }
 
-  #remember(reports: GatheredReports): void {
+  #remember({ topology, peers: { reachability } }: ClusterMember, reports: GatheredReports): void {
+    this.#downTimes.learn(reports, reachability, this.clock.epochMs())
+    this.#downTimes.observe(topology!.members, reachability, this.clock.epochMs())
     for (const [nodeId, report] of reports) {
       this.#outdated.delete(nodeId)
       this.#lastReports.delete(nodeId)
@@ -338,11 +349,10 @@ export class MemberObserver implements MemberView, MemberLoad {
     topology: Topology = member.topology!,
     toReplace: readonly string[] = [],
   ): Finding[] {
-    const down = downFindings(topology, isUp, toReplace)
+    const down = downFindings(topology, isUp, toReplace, this.#downTimes)
     const missing = down.length === 0 ? 0 : quorumsMissing(topology, isUp, this.site).length
-    const names = topology.members.flatMap((node) =>
-      node.site === this.site && !isUp(node.nodeId) ? nodeLabel(topology.members, node) : [],
-    )
+    const unreached = topology.members.filter(({ nodeId, site }) => site === this.site && !isUp(nodeId))
+    const names = unreached.map((node) => nodeLabel(topology.members, node))
     const keys =
       missing === topology.partitions.length ? 'all keys' : `${missing} of ${topology.partitions.length} partitions`
     const barred = member.barredVoters
@@ -350,6 +360,7 @@ export class MemberObserver implements MemberView, MemberLoad {
       missing > 0 && {
         kind: 'noQuorum',
         detail: `${this.name} cannot reach ${listOf(names.sort(compareNames))}, so a quorum is missing for ${keys}`,
+        ...this.#downTimes.timeOf(unreached),
       },
       barred !== undefined && { kind: 'barred', detail: barred.why },
       ...down,
@@ -367,17 +378,26 @@ export function downFindings(
   topology: Topology,
   isUp: (nodeId: string) => boolean,
   toReplace: readonly string[] = [],
+  times: DownTimes = new DownTimes(),
 ): Finding[] {
   const { members } = topology
   const sites = Map.groupBy(members, ({ site }) => site)
   return [...sites].flatMap(([site, inSite]): Finding[] => {
     const down = inSite.filter(({ nodeId }) => !isUp(nodeId))
     if (sites.size > 1 && down.length === inSite.length)
-      return [{ kind: 'siteDown', site, detail: forceFlagsOf(topology, isUp) }]
+      return [
+        {
+          kind: 'siteDown',
+          site,
+          detail: forceFlagsOf(topology, isUp),
+          ...times.timeOf(down),
+        },
+      ]
     return down.map((node) => ({
       kind: 'down',
       node: nodeLabel(members, node),
       detail: node.state !== 'leaving' && toReplace.includes(node.nodeId) ? 'replacementRefused' : '',
+      ...times.timeOf([node]),
     }))
   })
 }

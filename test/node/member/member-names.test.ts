@@ -33,7 +33,7 @@ test('Commands operate a cluster of applications through --data-dir, and show no
   assert.match(await shown('cluster add two --dry-run'), /^two +0 +1024 /m)
   assert.match(await shown('cluster add two'), /^two joins/)
   const two = await opening
-  assert.match(await shown('status --wait 50s'), /^All is well.*\n\nname .*\none +up .*\ntwo +up /)
+  assert.match(await shown('status --wait 50s'), /^All 2 nodes are up.*\n\nname .*\none +up .*\ntwo +up /)
   assert.match(await shown('cluster ring'), /^\d+ +one two /m)
   assert.match(await shown('cluster explain missing'), /^two +0 /m)
   assert.match(await shown('cluster add two', 4), /two is not waiting to join/)

@@ -98,7 +98,7 @@ test('A site joins under writes and becomes the home, and the first site leaves 
   )
   await writer.during(west, async () => {
     await run(west, 'cluster remove --site east --yes')
-    assert.match(await rest(west), /all 2 nodes are up/)
+    assert.match(await rest(west), /All 2 nodes are up, but each key has only 2 copies/)
   })
   await writer.check(west)
 })

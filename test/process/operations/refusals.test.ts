@@ -22,7 +22,7 @@ test('Refusals of all nodes show in top, the status, the log and the metrics, wi
 
   await first.callPatiently('SET', 'my-key', 'my-value')
   assert.match(JSON.stringify(await first.callPatiently('HGET', 'my-key', 'field')), /WRONGTYPE/)
-  assert.match(await run('status --wait 2m'), /^All is well/)
+  assert.match(await run('status --wait 2m'), /^All 2 nodes are up, but each key has only 2 copies/)
 
   for (const client of [first, first, second]) await client.call('LPUSH', 'my-key', 'my-value')
   for (const command of [['MULTI'], ['SET', 'my-key', '1'], ['SET', 'my-other-key', '2'], ['EXEC']])

@@ -63,6 +63,7 @@ const emptyStatus = {
   impacts: [],
   buckets: [],
   problems: [],
+  notes: [],
   sites: [],
   tasks: [],
   nodes: [],

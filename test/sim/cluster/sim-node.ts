@@ -241,12 +241,11 @@ export class SimNode extends SimMachine {
       ...common,
       crc32,
       random: this.random.fork(`node ${this.starts}`),
-      describe: () => ({
-        ...noDescription,
-        ...this.options.host?.describe(),
-        clusterVersions: version.describe(),
-        figures: { dataBytes: dataBytesOf(thread) },
-      }),
+      describe: () => {
+        const ofHost = this.options.host?.describe()
+        const figures = { ...ofHost?.figures, dataBytes: dataBytesOf(thread) }
+        return { ...noDescription, ...ofHost, clusterVersions: version.describe(), figures }
+      },
       spareSpace: () => ({ ...spareSpaceOf([new Int32Array(thread.memory.control)]), disk: this.diskLimit.report }),
       isStalled: () => this.diskStall.isRaised,
       measureSpeed: this.speed.measure,

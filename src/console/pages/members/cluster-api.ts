@@ -1,4 +1,5 @@
 /** The documents about members and their changes, as far as the console reads them. */
+import type { StatusNote } from '../../../cluster/status.ts'
 import { sendJson } from '../../api.ts'
 import { feed } from '../../state/status.ts'
 
@@ -29,7 +30,7 @@ export type Cluster = {
   readonly replicationFactor: number
   readonly healAfterMs: number
   readonly members: readonly MemberJson[]
-  readonly waiting: readonly Joiner[]
+  readonly waiting: readonly (Joiner & { readonly isAlive?: boolean })[]
   readonly evicted: readonly EvictedJson[]
   readonly barred?: { readonly why: string }
 }
@@ -48,6 +49,7 @@ export type Plan = {
   readonly why?: string
   readonly changes?: readonly PreviewedChange[]
   readonly risks?: readonly { readonly why: string }[]
+  readonly notes?: readonly StatusNote[]
   readonly nodes?: readonly Share[]
   readonly replicasToMove?: number
   readonly bytesToMove?: number | null

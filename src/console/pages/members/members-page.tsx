@@ -11,7 +11,7 @@ import { Empty, Loaded, Loading } from '../../components/states.tsx'
 import { type Column, Table } from '../../components/table.tsx'
 import { TaskList } from '../../components/task-list.tsx'
 import { type OpenDialog, useDialog } from '../../components/use-dialog.ts'
-import { formatCount, formatDateTime, sentence } from '../../format.ts'
+import { capitalized, formatCount, formatDateTime, sentence } from '../../format.ts'
 import { useAction, useLoad } from '../../state/requests.ts'
 import { may } from '../../state/session.ts'
 import { useStatus } from '../../state/status.ts'
@@ -59,6 +59,9 @@ const confirming =
   (name: keyof typeof confirmations): OpenDialog =>
   (props) => <ConfirmDialog {...props} {...confirmations[name]} />
 
+const fewCopiesIn = (status: ClusterStatus | undefined) =>
+  status?.notes?.filter(({ kind }) => kind === 'fewCopies') ?? []
+
 export function MembersPage() {
   const status = useStatus()
   const isMember = (status?.epoch ?? 0) > 0
@@ -67,14 +70,20 @@ export function MembersPage() {
     [isMember],
   )
   // The status is polled anyway, and shows when the members may have changed.
-  const changes = JSON.stringify([status?.epoch, status?.nodes.map(({ liveness, problems }) => [liveness, problems])])
+  const changes = JSON.stringify([
+    status?.epoch,
+    status?.notes,
+    status?.nodes.map(({ liveness, problems }) => [liveness, problems]),
+  ])
   useEffect(cluster.reload, [changes])
   const [dialog, open] = useDialog(cluster.reload)
   const { value } = cluster
+  const copies = Math.min(...fewCopiesIn(status).map((note) => note.copies!))
   const actions = value && may('admin') && (
     <>
       <Button onClick={() => open((props) => <ReplicasDialog {...props} cluster={value} />)}>
-        Replicas: {value.replicationFactor}
+        Replicas:{' '}
+        {copies < value.replicationFactor ? `${copies} of ${value.replicationFactor}` : value.replicationFactor}
       </Button>
       <Button onClick={() => open((props) => <HealAfterDialog {...props} cluster={value} />)}>
         Heal after: {formatDurationOrOff(value.healAfterMs)}
@@ -162,6 +171,11 @@ function Members(props: Props) {
           )}
         </Notice>
       )}
+      {fewCopiesIn(status).map(({ message, advice }) => (
+        <Notice key={message} title={capitalized(message, [])}>
+          <p>{sentence(advice)}</p>
+        </Notice>
+      ))}
       {cluster.waiting.length > 0 && <WaitingNodes {...props} />}
       <Card isFlush>
         <Table
@@ -244,6 +258,7 @@ function WaitingNodes({ cluster: { members, waiting }, open }: Props) {
               {isOfNewSite(node) && ` in the new site ${node.site}`}
               {node.zone && ` in zone ${node.zone}`}
               {node.replaces && `, replaces ${nameOf(node.replaces)}`}
+              {node.isAlive === false && ', does not respond'}
             </span>
             {may('admin') && (
               <>

@@ -24,10 +24,11 @@ type Props = DialogProps & {
 }
 
 export function PlanDialog({ name, body, onDone, children, ...dialog }: Props) {
-  const members = useStatus()?.nodes.map(({ nodeId, state, liveness }) => [nodeId, state, liveness])
+  const status = useStatus()
+  const members = status?.nodes.map(({ nodeId, state, liveness }) => [nodeId, state, liveness])
   const { value: plan, error } = useLoad(
     () => changeCluster<Plan>(name, { ...body, mode: 'preview' }),
-    [name, body, members],
+    [name, body, members, status?.notes],
   )
   const risks = plan?.risks?.map(({ why }) => why) ?? []
   // The risks that the user has accepted. A risk that appears later needs new consent.
@@ -63,7 +64,7 @@ function receivedText({ receives, bytes }: Share): string {
 
 /** `children` follow the risks, if there are any. */
 function PlanView({ plan, children }: { plan: Plan; children: ComponentChildren }) {
-  const { nodes, risks = [], changes, replicasToMove = 0, bytesToMove, etaMs } = plan
+  const { nodes, risks = [], notes = [], changes, replicasToMove = 0, bytesToMove, etaMs } = plan
   if (!plan.isPossible) return <Notice tone="neutral">{sentence(plan.why!)}</Notice>
   const most = Math.max(1, ...(nodes ?? []).map(({ after }) => after))
   const columns: readonly Column<Share>[] = [
@@ -90,6 +91,11 @@ function PlanView({ plan, children }: { plan: Plan; children: ComponentChildren 
       {risks.map(({ why }) => (
         <Notice key={why} tone="warning">
           {sentence(why)}
+        </Notice>
+      ))}
+      {notes.map(({ message, advice }) => (
+        <Notice key={message}>
+          After this change, {message}. {sentence(advice)}
         </Notice>
       ))}
       {risks.length > 0 && children}

@@ -195,7 +195,7 @@ function effectOf(
   return groups.some((group, at) => group.length < whole[at]!.length) ? 'degrade' : undefined
 }
 
-function operationsText(operations: readonly ImpactOperation[]): string {
+export function operationsText(operations: readonly ImpactOperation[]): string {
   const write = operations.includes('delete') ? 'writes' : 'writes that add data'
   return listOf(operations.map((operation) => (operation === 'write' ? write : `${operation}s`)))
 }

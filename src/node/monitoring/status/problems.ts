@@ -33,7 +33,8 @@ function healingAdvice({ who, are, healing, etaMs }: Subject): string {
     case 'rebuilding': {
       const begun = `${who} ${are} being ${participles[healing.change]}`
       if (healing.blocked !== undefined) return `${begun}, but ${healing.blocked}`
-      return `${begun}, which ends ${endText(etaMs, 'the missing copies are rebuilt')}`
+      if (!healing.lacksNodes) return `${begun}, which ends ${endText(etaMs, 'the missing copies are rebuilt')}`
+      return `${begun}, which ends ${endText(etaMs, 'the other nodes have compared their data')}. Too few are left to hold another copy`
     }
     default:
       return 'If this lasts, check the process and the network'
@@ -275,7 +276,8 @@ export function isProblemKind(kind: string): kind is ProblemKind {
 export function endsByItself({ kind, detail, healing }: Finding): boolean {
   if (kind === 'evicted') return true
   if (detail === 'replacementRefused') return false
-  return healing?.state === 'due' || (healing?.state === 'rebuilding' && healing.blocked === undefined)
+  if (healing?.state !== 'rebuilding') return healing?.state === 'due'
+  return healing.blocked === undefined && !healing.lacksNodes
 }
 
 export function withoutTag<Each extends Pick<Finding, 'tag'>>(finding: Each): Each {
@@ -286,11 +288,11 @@ export function isSameProblem(a: Finding, b: Finding): boolean {
   return a.kind === b.kind && a.node === b.node && a.site === b.site
 }
 
-/** Adds a start time to each finding: that of its earliest entry in `known`, or else its own, or else now. */
+/** Adds a start time to each finding: the earliest of its own, those of its entries in `known`, and now. */
 export function dated(found: readonly Finding[], known: readonly DatedFinding[], nowMs: number): DatedFinding[] {
   return found.map((finding) => {
     const earlier = known.filter((other) => isSameProblem(finding, other))
-    const times = earlier.length > 0 ? earlier.map(({ sinceMs }) => sinceMs) : [finding.sinceMs ?? nowMs]
+    const times = [finding, ...earlier].map(({ sinceMs = nowMs }) => sinceMs)
     return { ...finding, sinceMs: Math.min(nowMs, ...times) }
   })
 }

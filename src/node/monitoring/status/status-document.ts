@@ -9,13 +9,16 @@ import type {
   NodeFigures,
   NodeStatus,
   SiteStatus,
+  StatusNote,
   StatusSample,
   Task,
 } from '../../../cluster/status.ts'
 import { noActionNeeded } from '../../../cluster/status.ts'
+import type { Topology } from '../../../cluster/topology/topology.ts'
 import { compareNames } from '../../../model/names.ts'
 import { refusalSummary } from '../load/refusal-words.ts'
 import { bucketSizesOf } from './bucket-sizes.ts'
+import { fewCopiesNotes } from './few-copies.ts'
 import { type ImpactInput, impactsOf, unimpaired } from './impact.ts'
 import {
   capitalized,
@@ -57,9 +60,11 @@ export type ClusterView = Pick<ImpactInput, 'partitions' | 'buckets'> & {
   readonly refused?: readonly NodeView[]
   /** The problems that no node reports about itself. */
   readonly findings: readonly DatedFinding[]
-  /** The nodes that moves bring data to, and the number of nodes that wait to be added. */
+  /** The nodes that moves bring data to. */
   readonly receivers: ReadonlySet<string>
-  readonly waiting: number
+  /** Both are undefined outside a cluster. */
+  readonly topology?: Topology
+  readonly waitingNotes?: readonly StatusNote[]
 }
 
 /** A task counts as stuck after this time without progress, with a known cause and without one. */
@@ -159,9 +164,11 @@ export function statusDocument(unsorted: ClusterView, atMs: number): ClusterStat
   const activities = activitiesOf(view, tasks)
   // Refusals are no problem of the cluster, so they change only the summary, and not the health.
   const refusals = refusalSummary(view.nodes.flatMap(({ report }) => report?.refusals ?? []))
+  const up = upIn(view)
+  const fewCopies = view.topology ? fewCopiesNotes(view.topology, view.buckets, (nodeId) => up.has(nodeId)) : []
   const summary = (): string => {
     if (impacts.length > 0) return impactSummary(view, impacts, findings, atMs) + alsoRefused(refusals)
-    if (findings.length === 0) return healthySummary(view, activities, refusals)
+    if (findings.length === 0) return healthySummary(view, activities, fewCopies, refusals)
     return (
       (findings.every(endsByItself) ? healingSummary : problemSummary)(view, findings, atMs) + alsoRefused(refusals)
     )
@@ -180,6 +187,7 @@ export function statusDocument(unsorted: ClusterView, atMs: number): ClusterStat
     partitionsLackingCopy: lackingIn(view),
     impacts,
     problems,
+    notes: [...fewCopies, ...(view.waitingNotes ?? [])],
     tasks,
     sites,
     nodes: [...view.nodes, ...(view.refused ?? [])].map((node) => nodeStatusOf(node, findings, atMs)),
@@ -189,15 +197,19 @@ export function statusDocument(unsorted: ClusterView, atMs: number): ClusterStat
 
 /** Adds the time left of the task that ends a problem. */
 function withEta(finding: DatedFinding, tasks: readonly Task[]): DatedFinding {
-  if (!endsByItself(finding)) return finding
+  if (finding.healing?.state !== 'rebuilding' && !endsByItself(finding)) return finding
   const task = tasks.find(({ kind, node }) =>
     finding.kind === 'evicted' ? kind === 'leftOver' && node === finding.node : kind === 'moves',
   )
   return { ...finding, etaMs: task?.etaMs }
 }
 
+function upIn({ nodes }: ClusterView): ReadonlySet<string> {
+  return new Set(nodes.filter(isUp).map(({ nodeId }) => nodeId))
+}
+
 function lackingIn(view: ClusterView): number {
-  const up = new Set(view.nodes.filter(isUp).map(({ nodeId }) => nodeId))
+  const up = upIn(view)
   return partitionsLackingCopy(view, (nodeId) => up.has(nodeId))
 }
 
@@ -255,7 +267,7 @@ function nodeStatusOf(view: NodeView, all: readonly DatedFinding[], atMs: number
   const { report, lastReport, isUnreadable, ...node } = view
   const findings = all.filter((finding) => finding.node === node.name || isDown(finding, node))
   const known = report ?? lastReport
-  const figures = known?.figures as NodeFigures | undefined
+  const figures = known && ownFiguresOf(known)
   return {
     // The figures come first. A peer chooses their names, and must not overwrite the fields below.
     ...figures,
@@ -274,6 +286,11 @@ function nodeStatusOf(view: NodeView, all: readonly DatedFinding[], atMs: number
     samples: report?.samples as readonly StatusSample[] | undefined,
     events: report?.events,
   }
+}
+
+/** Leaves out the figures about other nodes, whose names have a colon. */
+function ownFiguresOf({ figures }: NodeReport): NodeFigures {
+  return Object.fromEntries(Object.entries(figures).filter(([name]) => !name.includes(':'))) as NodeFigures
 }
 
 function progressMsOf(parts: readonly RepairBacklog[]): number {
@@ -381,13 +398,18 @@ function startingOf(nodes: readonly NodeView[]): NodeView[] {
 }
 
 /** Returns the next step of a change that an operator has begun, as a sentence after a space. */
-function nextStepOf({ nodes, waiting, clusterVersion }: ClusterView): string {
-  if (waiting > 0) return ' New nodes wait to be added: sunwise cluster members'
+function nextStepOf({ nodes, waitingNotes = [], clusterVersion }: ClusterView): string {
+  if (waitingNotes.length > 0) return waitingNotes.map(({ message, advice }) => ` ${message}. ${advice}.`).join('')
   const newest = Math.min(...nodes.map(({ report }) => report?.clusterVersions.newest ?? 0))
   return newest > clusterVersion ? ` To switch to cluster version ${newest}, run: sunwise cluster upgrade` : ''
 }
 
-function healthySummary(view: ClusterView, activities: readonly string[], refusals: string): string {
+function healthySummary(
+  view: ClusterView,
+  activities: readonly string[],
+  fewCopies: readonly StatusNote[],
+  refusals: string,
+): string {
   const { nodes } = view
   const advice = nextStepOf(view)
   const ready = nodes.length - startingOf(nodes).length
@@ -395,8 +417,9 @@ function healthySummary(view: ClusterView, activities: readonly string[], refusa
     return `${ready} of ${nodes.length} nodes ${ready === 1 ? 'is' : 'are'} ready: ${listOf(activities)}.${advice}${alsoRefused(refusals)}`
   const up = nodes.length === 1 ? 'the node is up' : `all ${nodes.length} nodes are up`
   const state = listOf([up, ...activities])
-  if (refusals === '') return `All is well: ${state}.${advice}`
-  return `${capitalized(state)}, but ${refusals}. ${refusalAdvice}${advice}`
+  if (refusals !== '') return `${capitalized(state)}, but ${refusals}. ${refusalAdvice}${advice}`
+  const [few] = fewCopies
+  return few ? `${capitalized(state)}, but ${few.message}. ${few.advice}.${advice}` : `All is well: ${state}.${advice}`
 }
 
 const refusalAdvice = 'To see who has sent them and what helps, run: sunwise top.'
@@ -477,7 +500,7 @@ function problemSummary(view: ClusterView, all: readonly DatedFinding[], atMs: n
 
 /** Returns the advice without the node's name, also in a command. Members that are down may have different outlooks. */
 function commonAdviceOf(finding: DatedFinding): string {
-  return problemOf(finding, []).advice.replace(/(?<=cluster remove) \S+$/, '')
+  return problemOf(finding, []).advice.replace(/(?<=--replaces) \S+|(?<=cluster remove) \S+$/g, '')
 }
 
 function subjectOf({ node, site }: DatedFinding): string {

@@ -101,6 +101,8 @@ export type MemberView = {
   readonly resyncing: readonly number[]
   /** The long-running work of this node. */
   readonly backlogs: readonly RepairBacklog[]
+  /** What the member adds to the figures of its report. */
+  readonly figures: Readonly<Record<string, number>>
   /** Returns the problems of this node and of its cluster. */
   findings(): readonly Finding[]
   tick(): void
@@ -199,7 +201,7 @@ export class StatusMonitor {
       clusterVersions: this.#options.version.describe(),
       url: this.#url(),
       redis: this.redisAddress,
-      figures,
+      figures: { ...this.#member?.figures, ...figures },
       impaired: this.#impaired(),
       usage: [...sumUsage(this.#options.memories().flatMap(({ usage }) => readUsage(usage))).values()],
       refusals: this.#options.refusals(),
@@ -251,7 +253,6 @@ export class StatusMonitor {
       partitions,
       findings: [],
       receivers: new Set(),
-      waiting: 0,
     }
   }
 

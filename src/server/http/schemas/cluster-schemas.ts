@@ -87,6 +87,10 @@ const explanation = named(
 
 const risks = listOf(whole({ risk: text, why: text }))
 
+const notes = listOf(
+  object({ kind: text, site: text, copies: integer, message: text, advice: text }, ['kind', 'message', 'advice']),
+)
+
 const plan = named(
   'ClusterPlan',
   object(
@@ -96,6 +100,7 @@ const plan = named(
       isPossible: { type: 'boolean' },
       isSafe: { type: 'boolean' },
       risks,
+      notes,
       afterHomeMove: whole({ home: text, risks }),
       replicasToMove: integer,
       bytesToMove: integerOrNull,
@@ -137,6 +142,7 @@ const statusFields = {
     { kind: text, severity: text, sinceMs: integer, message: text, advice: text },
     { node: text, site: text },
   ),
+  notes,
   tasks: rows(
     { kind: { enum: taskKinds }, about: text, done: integer, total: integer, unit: text, waitsOn: listOf(text) },
     { node: text, site: text, sinceMs: integer, etaMs: integer },
@@ -165,6 +171,7 @@ const statusFields = {
           why: text,
           advice: text,
           blocked: text,
+          lacksNodes: { type: 'boolean' },
         },
         ['state'],
       ),

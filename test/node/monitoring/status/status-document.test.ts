@@ -44,7 +44,7 @@ function statusOf(
     home: 'east',
     clusterVersion: 1,
   }
-  return statusDocument({ ...data, node: 'db1', epoch: 1, nodes, findings, receivers, waiting: 0, ...view }, nowMs)
+  return statusDocument({ ...data, node: 'db1', epoch: 1, nodes, findings, receivers, ...view }, nowMs)
 }
 
 const having = (kind: string, detail = ''): Case => ({ findings: [{ kind, detail, tag: undefined, sinceMs }] })
@@ -61,7 +61,6 @@ test('The status is ok only if all nodes respond in the same epoch, without a ta
   assert.deepEqual([health, summary], ['ok', 'All is well: all 3 nodes are up.'])
   for (const db2 of [{ epoch: 2 }, { isStarting: true }, { state: 'leaving' as const }, working()])
     assert.equal(statusOf({ db2 }).health, 'busy', JSON.stringify(db2))
-  assert.match(statusOf({}, { waiting: 1 }).summary, /sunwise cluster members/)
 })
 
 test('A node that is down is named with the time and a remedy, and keeps its last facts', () => {

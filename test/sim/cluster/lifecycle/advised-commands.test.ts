@@ -17,7 +17,7 @@ const join = ['n0', 'n1']
 
 /** Each pattern matches one line of the sources, and the message that this line produces. */
 const advice = {
-  remove: /Only if a node is lost for good: sunwise cluster remove/,
+  remove: /, or run: sunwise cluster remove/,
   force: /lost for good, and not just unreachable from here: sunwise cluster remove/,
   site: /when it returns. Only if it is lost for good: sunwise cluster remove --site/,
   acceptSize: /To accept the smaller size: sunwise cluster remove/,
@@ -32,6 +32,9 @@ const advice = {
   recover: /run "sunwise cluster recover"/,
   approve: /approval to join: run "sunwise cluster add/,
   approveSite: /nodes wait, run "sunwise cluster add --site/,
+  approveNote: /To approve that: sunwise cluster add/,
+  dropDead: /off the list: sunwise cluster remove/,
+  replace: /take that place: sunwise cluster replace/,
   joinAnyway: /(command = `|to join anyway, run ")sunwise cluster add/,
   wholeSite: /add the whole site: sunwise cluster add --site/,
   rejoin: /stop it, or run "sunwise cluster add"/,
@@ -312,6 +315,45 @@ adviceTest(
         cluster.settle(cluster.nodes)
       }
     }
+  },
+)
+
+for (const flags of [{ name: 'db2', replaces: 'db2' }, { name: 'db9', replaces: 'db2' }, { name: 'db9' }]) {
+  adviceTest(
+    `the status: a waiting node with ${JSON.stringify(flags)} replaces a lost one`,
+    [advice.replace],
+    async (cluster) => {
+      const [first, second, lost] = await foundHealing(cluster, 3)
+      cluster.lose(lost)
+      assert.match(await statusAdvice(cluster, first), /start a new one with --replaces db2,/)
+      const node = cluster.add({ join, isManualJoin: true, ...flags })
+      cluster.until('it waits', () => first.topology!.waiting.length > 0)
+      const message = await statusAdvice(cluster, first)
+      assert.match(message, new RegExp(`But ${flags.name} .*waits`))
+      assert.doesNotMatch(message, /add new ones|--replaces|remove/)
+      await cluster.follow(first, message)
+      cluster.settle([first, second, node])
+    },
+  )
+}
+
+adviceTest(
+  'the notes: waiting nodes are added, and a dead one is dropped',
+  [advice.approveNote, advice.dropDead],
+  async (cluster) => {
+    const members = cluster.found(3) as Nodes
+    const dead = cluster.add({ join, name: 'db2', replaces: 'db2', isManualJoin: true })
+    const added = [{ name: 'a' }, { name: 'b' }, { name: 'c', site: 'west' }].map((flags) =>
+      cluster.add({ join, isManualJoin: true, ...flags }),
+    )
+    cluster.until('they wait', () => members[0].topology!.waiting.length === 4)
+    cluster.lose(dead)
+    const { notes, health, summary } = await cluster.statusAt(members[0])
+    assert.equal(health, 'ok')
+    assert.match(summary, /db2 \(new\) waits to replace db2, but does not respond/)
+    for (const { advice } of notes!) await cluster.follow(members[0], advice)
+    cluster.settle([...members, ...added])
+    assert.deepEqual(cluster.topology!.waiting, [])
   },
 )
 

@@ -26,10 +26,10 @@ export class Operator extends LifecycleCluster {
 
   override describe = (node: LifecycleNode) => {
     const observer = observerOf(node)
-    const { refusedJoin, name } = observer
+    const { refusedJoin, name, figures } = observer
     const own = observer.findings().filter((finding) => finding.node === name)
     const findings = own.map(({ kind, detail = '', tag }) => ({ kind, detail, tag, sinceMs: 0 }))
-    return { findings, ...(refusedJoin && { refusedJoin }) }
+    return { findings, figures, ...(refusedJoin && { refusedJoin }) }
   }
 
   async statusAt(node: LifecycleNode): Promise<ClusterStatus> {
@@ -100,8 +100,13 @@ export function commandIn(message: string): string {
   return command.trim()
 }
 
+/** An observer lasts as long as its process, because it remembers since when members are down. */
+const observers = new WeakMap<object, MemberObserver>()
+
 export function observerOf({ wanted, nodeId, address, sim }: LifecycleNode): MemberObserver {
   const { lifecycle, runClock: clock } = sim
   const member = () => (lifecycle.member?.topology === undefined ? undefined : lifecycle.member)
-  return new MemberObserver({ wanted, nodeId, clock, lifecycle, member, address: () => address, refusals: () => [] })
+  const options = { wanted, nodeId, clock, lifecycle, member, address: () => address, refusals: () => [] }
+  if (!observers.has(lifecycle)) observers.set(lifecycle, new MemberObserver(options))
+  return observers.get(lifecycle)!
 }
