@@ -1,7 +1,7 @@
 /**
  * Follows docs/operations/kubernetes.md on the cluster that KUBECONFIG names, in a new namespace that
  * it deletes afterwards. It runs only with SUNWISE_TEST_KUBERNETES=1. The cluster needs the image of
- * these sources, and ten volumes. SUNWISE_TEST_HELM_VALUES has further values, as `helm --set` takes
+ * these sources, and thirteen volumes. SUNWISE_TEST_HELM_VALUES has further values, as `helm --set` takes
  * them, such as `image.repository=registry.example.org/sunwise,antiAffinity=preferred`.
  */
 import assert from 'node:assert/strict'
@@ -256,13 +256,75 @@ async function followPage(shell: Workstation): Promise<void> {
   await shell.assertData()
 }
 
+async function upgradeWhilePodIsDown(shell: Workstation): Promise<void> {
+  const upgrade = 'helm upgrade sunwise deploy/helm/sunwise -n shop --reuse-values'
+  const uids = async (): Promise<string[]> => (await shell.pods()).map(({ metadata }) => metadata.uid)
+  const untilFirstIs = (isReady: boolean): Promise<string> =>
+    shell.run(`kubectl -n shop wait pod/sunwise-0 --for condition=Ready=${isReady} --timeout ${waitMinutes}m`)
+  /** A change of the image is the one change that a running pod allows, and it lasts until the pod is replaced. */
+  const breakFirst = async (): Promise<void> => {
+    await shell.run('kubectl -n shop set image pod/sunwise-0 sunwise=localhost/missing:0')
+    await untilFirstIs(false)
+  }
+  /** Returns the flag that the refusal names. */
+  const refused = async (flags: string): Promise<string> => {
+    const before = await uids()
+    const { code, stderr } = await shell.attempt(`${upgrade} ${flags}`)
+    console.log(stderr)
+    assert.notEqual(code, 0)
+    assert.match(stderr, /would stop sunwise-2 while sunwise-0 is not ready/)
+    assert.deepEqual(await uids(), before)
+    return /--set forceRevision=\d+/.exec(stderr)![0]
+  }
+
+  console.log('Install, and write')
+  await shell.run(blockOf('helm install'))
+  const members = await shell.settle(3)
+  await shell.runAsAdmin('sunwise bucket create accounts --consistency strong')
+  await shell.write()
+
+  console.log('While the first pod is down, only an upgrade that restarts no pod is accepted')
+  await breakFirst()
+  const first = await uids()
+  await refused('--set podAnnotations.restart=first')
+  await shell.run(`${upgrade} --set service.annotations.owner=test`)
+  assert.deepEqual(await uids(), first)
+
+  console.log('The commands of the page replace the first pod before the others')
+  const [repair, resume] = blockOf('OnDelete').split('&&')
+  await shell.run(repair!)
+  assert.deepEqual((await uids()).slice(1), first.slice(1))
+  await shell.run(resume!)
+  await eventually('all pods are new', async () => (await uids()).filter((uid) => !first.includes(uid)).length === 3)
+  assert.deepEqual(await shell.settle(3), members)
+
+  console.log('The override holds for one upgrade')
+  await breakFirst()
+  const second = await uids()
+  await shell.run(
+    `${upgrade} --set podAnnotations.restart=second ${await refused('--set podAnnotations.restart=second')}`,
+  )
+  // Some versions of Kubernetes wait for the first pod by themselves.
+  await shell.run('kubectl -n shop delete pod sunwise-0')
+  await eventually('all pods are new', async () => (await uids()).filter((uid) => !second.includes(uid)).length === 3)
+  await shell.settle(3)
+  await breakFirst()
+  await refused('--set podAnnotations.restart=third')
+  await shell.run('kubectl -n shop delete pod sunwise-0')
+  await shell.run(`kubectl -n shop wait pod/sunwise-0 --for create --timeout ${waitMinutes}m`)
+  await untilFirstIs(true)
+  assert.deepEqual(await shell.settle(3), members)
+  await shell.assertData()
+}
+
 const skip = SUNWISE_TEST_KUBERNETES !== '1' && 'SUNWISE_TEST_KUBERNETES=1 does not ask for a real Kubernetes'
 
-test('Kubernetes: the data is right after each step of the page (nightly)', { skip, timeout: 3_600_000 }, async () => {
+/** Runs the steps in a new namespace. If one fails, prints the objects and their logs. */
+async function inNamespace(steps: (shell: Workstation) => Promise<void>): Promise<void> {
   assert.ok(KUBECONFIG, 'Set KUBECONFIG. The test does not use your default cluster, which may be in production')
   const shell = new Workstation()
   try {
-    await followPage(shell)
+    await steps(shell)
   } catch (error) {
     const { stdout, stderr } = await shell.attempt(`kubectl -n shop get pods,pvc,jobs,events
       kubectl -n shop logs -l app.kubernetes.io/name=sunwise --all-containers --prefix --tail 50 --ignore-errors`)
@@ -271,4 +333,12 @@ test('Kubernetes: the data is right after each step of the page (nightly)', { sk
   } finally {
     await shell.run('kubectl delete namespace shop --ignore-not-found')
   }
-})
+}
+
+const options = { skip, timeout: 3_600_000 }
+
+test('Kubernetes: the data is right after each step of the page (nightly)', options, () => inNamespace(followPage))
+
+test('Kubernetes: an upgrade stops no ready pod while another is down (nightly)', options, () =>
+  inNamespace(upgradeWhilePodIsDown),
+)

@@ -7,6 +7,10 @@ replicas: 3
 # setup job sets it as the admin. Default: the cluster keeps its setting, which is 10m at first.
 healAfter: ""
 
+# An upgrade is refused if it would stop a ready pod while another is down. To upgrade anyway, set this
+# to the revision that the error names. It has no effect on any other upgrade.
+forceRevision: 0
+
 image:
   # No image is published. Build deploy/Dockerfile, and push it to your registry.
   repository: sunwise

@@ -7,7 +7,7 @@
  */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
-import { cpSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { cpSync, existsSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { type RequestOptions, request } from 'node:https'
 import { dirname, join, resolve } from 'node:path'
 import { text } from 'node:stream/consumers'
@@ -55,8 +55,13 @@ function preparePod(pod: Yaml, name: string): Record<string, string> {
     if (at(volume, 'secret') !== undefined)
       cpSync(join('secrets', word(volume, 'secret', 'secretName')), directory, { recursive: true })
     for (const source of at(volume, 'projected') === undefined ? [] : list(volume, 'projected', 'sources'))
-      for (const item of list(source, 'secret', 'items'))
-        writeFileSync(join(directory, word(item, 'path')), secret(word(source, 'secret', 'name'), word(item, 'key')))
+      for (const item of list(source, 'secret', 'items')) {
+        const [from, to] = [
+          join('secrets', word(source, 'secret', 'name'), word(item, 'key')),
+          join(directory, word(item, 'path')),
+        ]
+        if (existsSync(from) || at(source, 'secret', 'optional') !== 'true') cpSync(from, to)
+      }
     for (const [variable, value] of Object.entries(env))
       env[variable] = value.replace(new RegExp(`^${word(mount, 'mountPath')}(?=/|$)`), directory)
   }
@@ -64,10 +69,12 @@ function preparePod(pod: Yaml, name: string): Record<string, string> {
 }
 
 const containers: TestProcess[] = []
+/** A file of further authorities that the image trusts. */
+let publicAuthorities = ''
 const waiting = { explain: () => containers.map(({ stdout, stderr }) => stdout + stderr).join('\n---\n') }
 
 function startContainer(pod: Yaml, name: string, enterNetwork: readonly string[] = [], words = ['start']): TestProcess {
-  const variables = preparePod(pod, name)
+  const variables = { ...preparePod(pod, name), NODE_EXTRA_CA_CERTS: publicAuthorities }
   const command = (at(pod, 'containers', 0, 'command') as string[] | undefined) ?? ['node', program, ...words]
   const confine = 'mount --bind "$0" "$0" && mount -o remount,bind,ro / && exec "$@"'
   const container = new TestProcess([
@@ -223,6 +230,16 @@ const exported = execFileSync('bin/sunwise', ['backup', 'export', 'pods/backup-1
 assert.match(String(exported), /"key":"greeting","value":"hello"/)
 assert.deepEqual(await runBackup('backup-2', store, 'https://sunwise.shop.svc:1'), [5, 0], waiting.explain())
 assert.deepEqual(await runBackup('backup-3', 'exit 9'), [6, 9], waiting.explain())
+
+console.log('The jobs work with the secret of an ACME issuer, which has no authority')
+const authority = secret('sunwise-tls', 'ca.crt')
+rmSync('secrets/sunwise-tls/ca.crt')
+assert.match(await outputOf(startContainer(healing.podOf('Job'), 'setup-acme')), /Set heal-after to 2h/)
+assert.notEqual((await runBackup('backup-4', store))[0], 0, 'The backup job trusts no unknown authority')
+publicAuthorities = resolve('certs/ca.pem')
+assert.deepEqual(await runBackup('backup-5', store), [0, 0], waiting.explain())
+publicAuthorities = ''
+writeFileSync('secrets/sunwise-tls/ca.crt', authority)
 
 console.log('The first pod loses its volume, and replaces the member that it was')
 await nodes[0]!.kill()

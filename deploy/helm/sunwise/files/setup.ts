@@ -18,13 +18,22 @@ const secret = (name: string): string =>
     .trimStart()
     .replace(/[\r\n]+$/, '')
 
+/**
+ * Returns the certificates to trust. The secret of an ACME issuer has no authority, so the job then
+ * trusts the chain of the nodes' own certificate. Until the secret is issued, it has neither.
+ */
+function trusted(): { readonly ca: string; readonly allowPartialTrustChain: true } {
+  const texts = ['ca.crt', 'tls.crt'].map((name) => (existsSync(`${SECRETS}/${name}`) ? secret(name) : ''))
+  return { ca: texts.find((text) => text !== '') ?? '', allowPartialTrustChain: true }
+}
+
 /** Status 0 means that there was no response. */
 type Response = { readonly pod: string; readonly status: number; readonly body: string }
 
 /** `auth` is USER:PASSWORD. */
 function send(pod: string, method: string, path: string, auth?: string, json?: object): Promise<Response> {
   const headers = { host: SERVER_NAME, ...(json && { 'content-type': 'application/json' }) }
-  const options = { method, auth, headers, ca: secret('ca.crt'), agent: false, signal: AbortSignal.timeout(10_000) }
+  const options = { method, auth, headers, ...trusted(), agent: false, signal: AbortSignal.timeout(10_000) }
   return new Promise((resolve) => {
     const fail = (error: Error): void => resolve({ pod, status: 0, body: error.message })
     request(`https://${pod}${path}`, options, (response) => {

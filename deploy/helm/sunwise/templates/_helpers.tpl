@@ -58,6 +58,16 @@ app.kubernetes.io/managed-by: {{ (first .).Release.Service }}
 {{ .Values.tls.secretName | default (printf "%s-tls" (include "sunwise.name" .)) }}
 {{- end -}}
 
+{{/*
+Takes the root context and the name of a secret. Returns "true" if the secret has a certificate but
+no ca.crt, as that of an ACME issuer does.
+*/}}
+{{- define "sunwise.lacksAuthority" -}}
+{{- with lookup "v1" "Secret" (first .).Release.Namespace (last .) -}}
+{{- if and (dig "data" "tls.crt" "" .) (not (dig "data" "ca.crt" "" .)) }}true{{ end -}}
+{{- end -}}
+{{- end -}}
+
 {{- define "sunwise.adminSecret" -}}
 {{ .Values.admin.secretName | default (printf "%s-admin" (include "sunwise.name" .)) }}
 {{- end -}}

@@ -57,6 +57,8 @@ spec:
                   exec > "$PIPE"
                   login=$(tr -d '\r\n' < "$SECRETS/admin.txt")
                   export SUNWISE_USER="${login%%:*}" SUNWISE_PASSWORD="${login#*:}"
+                  # The secret of an ACME issuer has no ca.crt, because the public authorities vouch for it.
+                  if [ -s "$SECRETS/ca.crt" ]; then export SUNWISE_CA="$SECRETS/ca.crt"; fi
                   {{- if $claim }}
                   # An inventory is called TIME.new until its full backup is stored, and then TIME.inventory.
                   cd "$INVENTORIES"
@@ -87,7 +89,6 @@ spec:
                 - { name: INVENTORIES, value: /var/lib/inventories }
                 {{- end }}
                 - { name: SECRETS, value: /etc/sunwise }
-                - { name: SUNWISE_CA, value: /etc/sunwise/ca.crt }
                 - name: SUNWISE_ENDPOINT
                   value: {{ $backup.endpoint | default (printf "https://%s:7070" (include "sunwise.serverName" .)) | quote }}
               resources: {{- toYaml $backup.resources | nindent 16 }}
@@ -154,6 +155,7 @@ spec:
                 sources:
                   - secret:
                       name: {{ include "sunwise.tlsSecret" . | quote }}
+                      optional: true
                       items:
                         - { key: ca.crt, path: ca.crt }
                   - secret:

@@ -15,8 +15,10 @@ spec:
       interval: {{ .Values.serviceMonitor.interval }}
       tlsConfig:
         serverName: {{ include "sunwise.serverName" . | quote }}
+        {{- if not (include "sunwise.lacksAuthority" (list . (include "sunwise.tlsSecret" .))) }}
         ca:
           secret: { name: {{ include "sunwise.tlsSecret" . | quote }}, key: ca.crt }
+        {{- end }}
       basicAuth:
         username: { name: {{ include "sunwise.monitorSecret" . | quote }}, key: username }
         password: { name: {{ include "sunwise.monitorSecret" . | quote }}, key: password }

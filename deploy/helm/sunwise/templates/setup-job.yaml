@@ -43,8 +43,11 @@ spec:
         sources:
           - secret:
               name: {{ include "sunwise.tlsSecret" . | quote }}
+              # The secret of an ACME issuer has no ca.crt.
+              optional: true
               items:
                 - { key: ca.crt, path: ca.crt }
+                - { key: tls.crt, path: tls.crt }
           - secret:
               name: {{ include "sunwise.adminSecret" . | quote }}
               items:

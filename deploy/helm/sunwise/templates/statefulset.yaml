@@ -55,34 +55,8 @@
   value: 0.0.0.0:6379
 {{- end }}
 {{- end }}
-{{- $name := include "sunwise.name" . }}
-{{- if and .Values.join (not .Values.site) }}
-{{- fail "join is for a release in another site. Set site, too" }}
-{{- end }}
-{{- if gt (add (len .Values.site) (len $name)) 59 }}
-{{- fail (printf "The site %s and the name %s have more than 59 characters together. Choose shorter ones" .Values.site $name) }}
-{{- end -}}
-apiVersion: apps/v1
-kind: StatefulSet
-metadata:
-  name: {{ $name }}
-  namespace: {{ .Release.Namespace | quote }}
-  labels: {{- include "sunwise.labels" (list . "node") | nindent 4 }}
-spec:
-  serviceName: {{ $name }}-peers
-  replicas: {{ .Values.replicas }}
-  # Starts all pods at once, since no pod gets ready alone. Updates still go one by one.
-  podManagementPolicy: Parallel
-  minReadySeconds: 30
-  selector:
-    matchLabels: {{- include "sunwise.nodes" . | nindent 6 }}
-  template:
-    metadata:
-      labels: {{- include "sunwise.podLabels" (list . "node") | nindent 8 }}
-      {{- with .Values.podAnnotations }}
-      annotations: {{- toYaml . | nindent 8 }}
-      {{- end }}
-    spec:
+{{- /* The pod of a node, indented for its place below. */}}
+{{- define "sunwise.nodeSpec" }}
       {{- include "sunwise.pod" . | nindent 6 }}
       # Longer than preStop plus SUNWISE_DRAIN_TIMEOUT: after the drain, the node writes to disk.
       terminationGracePeriodSeconds: 60
@@ -180,6 +154,41 @@ spec:
           secret:
             secretName: {{ include "sunwise.adminSecret" . | quote }}
             defaultMode: 288
+{{- end }}
+{{- $name := include "sunwise.name" . }}
+{{- if and .Values.join (not .Values.site) }}
+{{- fail "join is for a release in another site. Set site, too" }}
+{{- end }}
+{{- $peerSecret := .Values.tls.peerSecretName | default (include "sunwise.tlsSecret" .) }}
+{{- if and (not (hasKey .Values.env "SUNWISE_PEER_CA")) (include "sunwise.lacksAuthority" (list . $peerSecret)) }}
+{{- fail (printf "The secret %s has no ca.crt, which the nodes need among themselves. Put a certificate from `sunwise cert` into another secret, and name it in tls.peerSecretName" $peerSecret) }}
+{{- end }}
+{{- if gt (add (len .Values.site) (len $name)) 59 }}
+{{- fail (printf "The site %s and the name %s have more than 59 characters together. Choose shorter ones" .Values.site $name) }}
+{{- end }}
+{{- /* The checksum tells a later upgrade whether it restarts a pod. It ignores comments and layout. */}}
+{{- $spec := include "sunwise.nodeSpec" . }}
+{{- $checksum := list (fromYaml $spec) (include "sunwise.podLabels" (list . "node")) (.Values.podAnnotations | default dict) | toJson | sha256sum }}
+{{- include "sunwise.checkUpgrade" (list . $checksum (include "sunwise.container" . | fromYaml).image) -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "sunwise.labels" (list . "node") | nindent 4 }}
+spec:
+  serviceName: {{ $name }}-peers
+  replicas: {{ .Values.replicas }}
+  # Starts all pods at once, since no pod gets ready alone. Updates go one by one: see _upgrade.tpl.
+  podManagementPolicy: Parallel
+  minReadySeconds: 30
+  selector:
+    matchLabels: {{- include "sunwise.nodes" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "sunwise.podLabels" (list . "node") | nindent 8 }}
+      annotations: {{- merge (dict "checksum/pod" $checksum) (.Values.podAnnotations | default dict) | toYaml | nindent 8 }}
+    spec: {{- $spec }}
   volumeClaimTemplates:
     - metadata:
         name: data
