@@ -345,6 +345,7 @@ test('Every command, script, flag, variable and metric that the pages name exist
     '--ignore-scripts',
     '--strip-components',
     '--now',
+    '--for',
     '--wait',
     '--experimental-vm-modules',
     '--require',
