@@ -37,7 +37,7 @@ function nameOf(text: string): JsonGeneralName {
   // The URL parser rewrites a dotted IPv4 suffix, which the library does not read, and refuses zones.
   const address = isIP(text) === 6 ? URL.parse(`http://[${text}]`)?.hostname.slice(1, -1) : undefined
   if (address !== undefined) return { type: 'ip', value: address }
-  if (/^sunwise:node:[0-9a-f]{16}$/.test(text)) return { type: 'url', value: text }
+  if (/^sunwise:node(:[0-9a-f]{16})?$/.test(text)) return { type: 'url', value: text }
   // A name that ends in a number is a mistyped address.
   if (text.length <= 253 && hostName.test(text) && !/(^|\.)\d+$/.test(text)) return { type: 'dns', value: text }
   const message = `${quote(text)} is not a host name or an IP address. Give names such as db1.example.org,10.0.0.11, without ports`

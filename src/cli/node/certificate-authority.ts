@@ -91,6 +91,7 @@ export async function issueCertificate(
   const issuerKey = createPrivateKey(authority.key).export({ type: 'pkcs8', format: 'der' })
   const issuerKeyId = issuer.getExtension(SubjectKeyIdentifierExtension)?.keyId
   const keys = await newKeys()
+  const needsUri = isNode && !names.some(({ type }) => type === 'url')
   const purposes = [ExtendedKeyUsage.serverAuth, ...(isNode ? [ExtendedKeyUsage.clientAuth] : [])]
   const certificate = await X509CertificateGenerator.create({
     subject: [{ CN: [names[0]!.value.slice(0, commonNameLengthMax)] }],
@@ -104,7 +105,7 @@ export async function issueCertificate(
       basicConstraints({ isAuthority: false }),
       new KeyUsagesExtension(KeyUsageFlags.digitalSignature, isCritical),
       new ExtendedKeyUsageExtension(purposes),
-      new SubjectAlternativeNameExtension([...names, ...(isNode ? [{ type: 'url', value: nodeUri } as const] : [])]),
+      new SubjectAlternativeNameExtension([...names, ...(needsUri ? [{ type: 'url', value: nodeUri } as const] : [])]),
       await SubjectKeyIdentifierExtension.create(keys.publicKey),
       ...(issuerKeyId === undefined ? [] : [new AuthorityKeyIdentifierExtension(issuerKeyId)]),
     ],

@@ -54,6 +54,18 @@ test('A certificate of cert is valid for its names, its addresses and loopback, 
   assert.equal(await handshake('db2'), 'ERR_TLS_CERT_ALTNAME_INVALID')
 })
 
+test('A certificate of cert names itself a node, unless it is only for clients (slow)', async (t) => {
+  const directory = temporaryDirectory(t)
+  const urisOf = async (host: string, ...flags: string[]): Promise<string[]> => {
+    const { cert } = pemOf(await createCertificate(directory, host, ...flags))
+    return new X509Certificate(cert).subjectAltName!.match(/(?<=URI:)[^,]+/g) ?? []
+  }
+  assert.deepEqual(await urisOf('a'), ['sunwise:node'])
+  assert.deepEqual(await urisOf('b,sunwise:node'), ['sunwise:node'])
+  assert.deepEqual(await urisOf('c,sunwise:node:0123456789abcdef'), ['sunwise:node:0123456789abcdef'])
+  assert.deepEqual(await urisOf('proxy', '--clients-only'), [])
+})
+
 test('cert keeps its authority, overwrites nothing, and writes nothing if it refuses a host', async (t) => {
   const directory = temporaryDirectory(t)
   await createCertificate(directory, 'db1')
