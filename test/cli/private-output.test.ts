@@ -80,7 +80,9 @@ test('import hides the password of Redis from other processes (slow)', {
   const server = createServer((socket) => socket.on('error', () => {}).resume())
   const url = `redis://:hunter2@127.0.0.1:${await listen(server)}/0`
   t.after(() => server.close())
-  await using command = new TestProcess([process.execPath, program, 'import', url, '--bucket', 'default', '--dry-run'])
+  const dir = join(root, 'imported')
+  await using _store = await open({ dir, shards: 1, memoryBytes: 96 * 2 ** 20 })
+  await using command = new TestProcess([process.execPath, program, 'import', url, '--data-dir', dir, '--timeout=60s'])
   await within('it connects', once(server, 'connection'), command.waiting())
   assert.doesNotMatch(readFileSync(`/proc/${command.pid}/cmdline`, 'utf8'), /hunter2/)
 })

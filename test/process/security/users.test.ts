@@ -52,7 +52,7 @@ test('Users: the control socket adds the first admin and resets a password, and 
   await assertLogins()
 
   // A node on the checkpoint also founds a cluster.
-  server = await start(restored!, '--peer', '127.0.0.1:0')
+  server = await start(restored!, '--peer', '127.0.0.1:0', '--insecure')
   await assertLogins()
 })
 
