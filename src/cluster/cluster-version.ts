@@ -36,6 +36,8 @@ export const firstVersionWith = {
   redisBucket: 2,
   /** A strong bucket refuses a Redis `MSET` that cannot be atomic. */
   atomicMset: 2,
+  /** A restore keeps fencing tokens growing, and a backup has `heal-after` and the sites. */
+  restoredSettings: 2,
 } as const
 
 /** What changes for clients when a version becomes active. */

@@ -520,6 +520,7 @@ export class ClusterMember {
    */
   shardDown(shard: number): void {
     this.#invalidateReportedData()
+    this.coordinator.kinds.strong.leader.shardDown(shard, this.#options.shards.count)
     this.localShards.shardDown(shard)
   }
 

@@ -453,4 +453,8 @@ export type BucketAdmin = {
   /** The store's bucket for Redis database 0. It need not exist. */
   readonly redisBucket: string
   setRedisBucket(name: string, requester: Requester | undefined, done: Callback<undefined>): void
+  /** The store's ETag base (versions/strong/etag-base.ts), or 0. */
+  readonly etagBase: number
+  /** Sets a new base for a restore. `backedUp` is the base in its backup. */
+  raiseETags(backedUp: number, requester: Requester | undefined, done: Callback<undefined>): void
 }

@@ -26,6 +26,7 @@ import {
 import type { Logger } from '../env.ts'
 import type { RequestedBucketProperties } from '../model/bucket-shape.ts'
 import type { Requester, ResolvedBucket } from '../model/requests.ts'
+import { etagBaseMax, nextETagBase } from '../model/versions/strong/etag-base.ts'
 import type { ThreadMetadata } from '../threads/messages.ts'
 import type { NodeRecord } from './data-directory/node-record.ts'
 import { logChanges, metadataEvents } from './monitoring/change-events.ts'
@@ -42,12 +43,15 @@ export type MetadataRegistryOptions = {
   readonly checkUsersAllowed: () => Promise<void>
   /** Sends the metadata to all threads, and resolves when all of them use it. */
   readonly changed: (metadata: ThreadMetadata) => Promise<void>
+  /** Makes all shards use `etagBase` at once. */
+  readonly showETagBase: () => void
   readonly logger: Logger
 }
 
 export class MetadataRegistry {
   readonly #options: MetadataRegistryOptions
   #stored: Metadata
+  #etagBase: number
   #usersVersion = 0
   /** Resolves when all changes so far have been stored, or have failed. */
   #queue: Promise<unknown> = Promise.resolve()
@@ -55,6 +59,12 @@ export class MetadataRegistry {
   constructor(options: MetadataRegistryOptions) {
     this.#options = options
     this.#stored = options.record.metadata()
+    this.#etagBase = this.#stored.etagBase ?? 0
+  }
+
+  /** The base that shards must use, or 0. On a member it may be ahead of `stored`. */
+  get etagBase(): number {
+    return this.#etagBase
   }
 
   /** The metadata, with the properties of buckets that were requested. */
@@ -76,6 +86,7 @@ export class MetadataRegistry {
       ),
       bucketsBelow: nextBucketId,
       redisBucket,
+      etagBase: this.#etagBase,
       clusterVersion: this.#options.record.version.active,
       users,
       tokens,
@@ -134,6 +145,24 @@ export class MetadataRegistry {
     })
   }
 
+  /**
+   * Makes all later ETags exceed those of the store of a backup, whose base was `backedUp`, and of
+   * earlier restores (model/versions/strong/etag-base.ts).
+   * @throws CONFLICT if the cluster version is too old
+   */
+  async raiseETags(backedUp: number, wallMs: number, requester?: Requester): Promise<void> {
+    await this.#change(requester, (before) => {
+      const cannot = 'Cannot keep fencing tokens growing'
+      if (this.#options.record.version.active < firstVersionWith.restoredSettings) {
+        const why = `it needs cluster version ${firstVersionWith.restoredSettings}. Run "sunwise cluster upgrade" first`
+        return refusal('NOT_PREPARED', `${cannot}: ${why}`)
+      }
+      const etagBase = nextETagBase({ wallMs, own: before.etagBase ?? 0, backedUp })
+      if (etagBase <= etagBaseMax) return { etagBase }
+      return refusal('NOT_PREPARED', `${cannot}: they have reached their limit. Check the clock of this node`)
+    })
+  }
+
   async changeUsers(change: UserChange, requester?: Requester): Promise<UserChangeResult> {
     if (change.type === 'putUser' || this.hasUsers) await this.#options.checkUsersAllowed()
     let created = false
@@ -165,13 +194,22 @@ export class MetadataRegistry {
 
   /** Decides a change as a single node does: by storing it, without asking another node. */
   async decideAlone(change: MetadataChange): Promise<Decision> {
-    return { refusal: await this.#apply(change), unconfirmed: [] }
+    return { refusal: await this.#apply(change, (after) => this.#useETagBase(after)), unconfirmed: [] }
   }
 
   /** Replaces the metadata by what the cluster agreed on. */
   async adopt(agreed: Metadata): Promise<void> {
     const { replicationFactor, buckets, nextBucketId, redisBucket } = agreed
-    await this.#apply(() => ({ replicationFactor, buckets, nextBucketId, redisBucket, ...this.#usersOf(agreed) }))
+    // The topology is stored already, and its new terms may begin before this method ends.
+    this.#useETagBase(agreed)
+    const settings = { redisBucket, ...(agreed.etagBase !== undefined && { etagBase: agreed.etagBase }) }
+    await this.#apply(() => ({ replicationFactor, buckets, nextBucketId, ...settings, ...this.#usersOf(agreed) }))
+  }
+
+  #useETagBase({ etagBase = 0 }: Metadata): void {
+    if (etagBase === this.#etagBase) return
+    this.#etagBase = etagBase
+    this.#options.showETagBase()
   }
 
   /** Refuses a requester that may not change a state with these users. */
@@ -203,7 +241,10 @@ export class MetadataRegistry {
     return unconfirmed
   }
 
-  #apply(change: (before: Metadata) => Partial<Metadata> | TopologyRefusal): Promise<TopologyRefusal | undefined> {
+  #apply(
+    change: (before: Metadata) => Partial<Metadata> | TopologyRefusal,
+    onStored?: (after: Metadata) => void,
+  ): Promise<TopologyRefusal | undefined> {
     const result = this.#queue.then(async () => {
       const before = this.#stored
       const changed = change(before)
@@ -212,6 +253,7 @@ export class MetadataRegistry {
       const hasOtherUsers = !isSameUsers(before, after)
       await this.#options.record.replaceMetadata(before, after)
       this.#stored = after
+      onStored?.(after)
       if (hasOtherUsers) this.#usersVersion++
       await this.#options.changed(this.inForce)
       return undefined

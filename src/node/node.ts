@@ -23,7 +23,13 @@ import { TimeAgreement } from '../cluster/time/time-agreement.ts'
 import { anonymous } from '../cluster/topology/requester.ts'
 import { type Config, shardHeapBytesMax } from '../config.ts'
 import { segmentsOnDisk } from '../engine/storage/log/log-recovery.ts'
-import { ControlWord, createShardMemory, planShard, type ShardMemory } from '../engine/storage/shard-memory.ts'
+import {
+  ControlWord,
+  createShardMemory,
+  planShard,
+  type ShardMemory,
+  showETagBase,
+} from '../engine/storage/shard-memory.ts'
 import { reserveBytesOf } from '../engine/storage/space/disk-reserve.ts'
 import { flushBytesOf } from '../engine/storage/space/flusher.ts'
 import type { DiskHeadroom } from '../engine/storage/space/headroom.ts'
@@ -222,6 +228,9 @@ export class Node {
       decide: (change) => this.#role.decideMetadata(change),
       checkUsersAllowed: () => this.#role.checkUsersAllowed(),
       changed: (metadata) => this.workers.setMetadata(metadata),
+      showETagBase: () => {
+        for (const memory of this.memories) showETagBase(memory, this.metadata.etagBase)
+      },
       logger: options.logger,
     })
     this.metrics = this.#newMetrics()
@@ -379,6 +388,8 @@ export class Node {
     if (request.op === 'putBucket') return this.metadata.putBucket(request.name, request.properties, requester)
     if (request.op === 'deleteBucket') return this.metadata.deleteBucket(request.name, requester)
     if (request.op === 'setRedisBucket') return this.metadata.setRedisBucket(request.name, requester)
+    if (request.op === 'raiseETags')
+      return this.metadata.raiseETags(request.backedUp, wallClockOf(this.time.clock).epochMs(), requester)
     if (requester?.name !== anonymous.name) return this.metadata.changeUsers(request.change, requester)
     // Refuse anonymous changes of users, or any client of an open store could lock its owner out.
     const advice = 'Add the first admin on the host of a node: sunwise user add NAME --role admin --data-dir DIR'
@@ -539,6 +550,7 @@ export class Node {
     const memory = createShardMemory(planShard(this.#budgetBytes, segmentBytes, onDisk))
     this.#diskMonitor.show(memory)
     this.#showVersion(memory)
+    showETagBase(memory, this.metadata.etagBase)
     if (this.#actor.mayBeStale) new Int32Array(memory.control)[ControlWord.needsNewActor] = 1
     return memory
   }

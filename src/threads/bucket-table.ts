@@ -6,20 +6,22 @@ import type { BucketAdmin, Callback, Requester, ResolvedBucket } from '../model/
 import type { AdminCalls } from './admin-calls.ts'
 import type { ThreadMetadata } from './messages.ts'
 
-type BucketMetadata = Pick<ThreadMetadata, 'buckets' | 'redisBucket'>
+type BucketMetadata = Pick<ThreadMetadata, 'buckets' | 'redisBucket' | 'etagBase'>
 
 export class BucketTable implements BucketAdmin {
   /** Incremented at each change. Code that caches a bucket must then look it up again. */
   version = 0
   redisBucket: string
+  etagBase: number
   /** Returns false if the node may have missed changes in its cluster. */
   #isCurrent: () => boolean = () => true
   #byName: Map<string, ResolvedBucket>
   readonly #calls: AdminCalls
 
-  constructor({ buckets, redisBucket }: BucketMetadata, calls: AdminCalls) {
+  constructor({ buckets, redisBucket, etagBase }: BucketMetadata, calls: AdminCalls) {
     this.#byName = new Map(buckets.map((bucket) => [bucket.name, bucket]))
     this.redisBucket = redisBucket
+    this.etagBase = etagBase
     this.#calls = calls
   }
 
@@ -62,8 +64,13 @@ export class BucketTable implements BucketAdmin {
     this.#calls.send({ op: 'setRedisBucket', name, requester }, done)
   }
 
-  replace({ buckets, redisBucket }: BucketMetadata): void {
+  raiseETags(backedUp: number, requester: Requester | undefined, done: Callback<undefined>): void {
+    this.#calls.send({ op: 'raiseETags', backedUp, requester }, done)
+  }
+
+  replace({ buckets, redisBucket, etagBase }: BucketMetadata): void {
     this.version++
+    this.etagBase = etagBase
     this.redisBucket = redisBucket
     this.#byName = new Map(buckets.map((bucket) => [bucket.name, bucket]))
   }

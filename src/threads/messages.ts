@@ -34,6 +34,8 @@ export type ThreadMetadata = UserSet & {
   readonly bucketsBelow: number
   /** The store's bucket for Redis database 0. */
   readonly redisBucket: string
+  /** The store's ETag base, or 0. */
+  readonly etagBase: number
   /** The active cluster version. */
   readonly clusterVersion: number
   /** Changes only with the users or tokens. */
@@ -188,6 +190,7 @@ export type AdminRequest = { readonly requester?: Requester | undefined } & (
   | { readonly op: 'putBucket'; readonly name: string; readonly properties: RequestedBucketProperties }
   | { readonly op: 'deleteBucket'; readonly name: string }
   | { readonly op: 'setRedisBucket'; readonly name: string }
+  | { readonly op: 'raiseETags'; readonly backedUp: number }
   | { readonly op: 'changeUsers'; readonly change: UserChange }
   | { readonly op: 'upgrade' }
   | { readonly op: 'metrics' }

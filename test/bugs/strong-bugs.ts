@@ -52,6 +52,8 @@ const chosenTest = (name: string) => ({
   file: 'test/sim/cluster/strong/chosen-records.test.ts',
   name: `Chosen records: ${name}`,
 })
+const restoreTest = (name: string) => ({ file: 'test/sim/cluster/strong/restores.test.ts', name: `Restores: ${name}` })
+const etagBase = 'src/model/versions/strong/etag-base.ts'
 const chosenRecords = 'src/buckets/strong/chosen-records.ts'
 
 export const bugs: readonly Bug[] = [
@@ -189,5 +191,25 @@ export const bugs: readonly Bug[] = [
     name: 'ends a strong read that races a write without an agreeing majority',
     patch: { file: 'src/cluster/coordinator/quorum-read.ts', find: 'this.quorum.suffice(same)', replace: 'true' },
     test: strongFailover('a read of three different records returns a value that survives the leader'),
+  },
+  {
+    name: 'takes the ETag base of a restore from the backup alone',
+    patch: { file: etagBase, find: '1000 * Math.floor(wallMs)', replace: '0' },
+    test: restoreTest('tokens exceed those since the backup, of an earlier restore, and of a restored store (slow)'),
+  },
+  {
+    name: 'takes the ETag base of a restore from the clock alone',
+    patch: { file: etagBase, find: 'timeUs > backedUp', replace: 'true' },
+    test: restoreTest('a clock that is behind does not lower the tokens of the backed-up store (slow)'),
+  },
+  {
+    name: 'begins no stage with a new ETag base',
+    patch: { file: 'src/cluster/replica/topology-replica-map.ts', find: 'this.topology.etagEpoch ?? 0', replace: '0' },
+    test: restoreTest('a running cluster issues tokens above the new base at once'),
+  },
+  {
+    name: 'continues a term whose shard has lost its count of ETags',
+    plant: () => wrap(Terms, 'end', () => {}),
+    test: restoreTest('tokens grow after the shard of the leader has restarted'),
   },
 ]

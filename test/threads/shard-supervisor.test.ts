@@ -40,6 +40,7 @@ test('ShardSupervisor.setMetadata() resolves when every running worker uses the 
   for (const thread of [first, second]) thread.respond({ records: 0, droppedBytes: 0 })
   const metadata = {
     buckets: [],
+    etagBase: 0,
     bucketsBelow: 5,
     redisBucket: 'db0',
     clusterVersion: 2,

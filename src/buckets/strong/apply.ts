@@ -56,6 +56,7 @@ import {
   noDedupIds,
   type VersionSet,
 } from '../../model/versions/version-set.ts'
+import { ETags } from './etags.ts'
 import { InPlaceRequest } from './in-place-request.ts'
 import { judgeTerm, needsNewMemory, valueBytesOf } from './record-rules.ts'
 import { type DecodedStep, decodeStep, type LoadedKey, StepKind } from './step-frame.ts'
@@ -79,6 +80,9 @@ export class StrongApplier implements Applier {
   readonly #store: ShardStore
   readonly #events: ShardEvents
   readonly #hash: KeyHash
+  readonly #etags: ETags
+  /** The ETag of the change on the fast path. */
+  readonly #etag = { term: 0, sequence: 0 }
   readonly #undoLogs = new UndoLogs()
   readonly #kept = new KeptRecords()
   readonly #inPlace = new InPlaceRequest()
@@ -97,6 +101,7 @@ export class StrongApplier implements Applier {
     this.#store = writer.store
     this.#events = events
     this.#hash = new KeyHash(writer.store.options.hashSeed)
+    this.#etags = new ETags(writer.store)
   }
 
   tick(): void {
@@ -113,7 +118,10 @@ export class StrongApplier implements Applier {
     }
     // Refuse a late step of an earlier term, which must not write after the steps of a later one.
     if (term > 0 && term < this.#terms[partition]!) return laterLeader(this.#terms[partition]!)
+    if (term > this.#terms[partition]!) this.#etags.beginTerm(partition)
     this.#terms[partition] = term
+    // This error ends the term, and its leader takes the next one.
+    if (term > 0 && this.#etags.isExhausted(partition)) return laterLeader(term)
     if (this.#store.staged.isNearlyFull) return 'needsSync'
     const blockReason = frame.kind === FrameKind.apply ? this.#applyInPlace() : notInPlace
     if (blockReason !== notInPlace) return blockReason
@@ -153,7 +161,11 @@ export class StrongApplier implements Applier {
     // See `#run` for both times.
     const nowMs = Math.max(epochMs, horizonMs)
     const closedMs = term > 0 ? horizonMs : undefined
-    if (!this.#inPlace.run(record, frame, ballotTerm, sequence, nowMs, closedMs)) return notInPlace
+    const etag = this.#etag
+    etag.term = ballotTerm
+    etag.sequence = sequence
+    this.#etags.assign(etag, partition, term)
+    if (!this.#inPlace.run(record, frame, etag.term, etag.sequence, nowMs, closedMs)) return notInPlace
     // The ETag has taken `sequence`. The record's stamp takes the next one, as on the general path.
     record.setBallot(ballotTerm, sequence + 1)
     record.setDot(store.actor, counter, store.actors)
@@ -258,7 +270,11 @@ export class StrongApplier implements Applier {
       termOfStamp(latest) === term ? sequenceOfStamp(latest) : 0,
       Math.floor(time.epochMs()),
     )
-    const nextETag = (): Ballot => ({ term, sequence: sequence++ })
+    const nextETag = (): Ballot => {
+      const etag = { term, sequence: sequence++ }
+      this.#etags.assign(etag, step.partition, step.term)
+      return etag
+    }
     const bytesMax = Math.min(frame.bytesMax, this.#store.recordBytesMax - spareBytes)
     const output = step.kind === StepKind.run ? this.#run(step, nextETag, bytesMax) : ofIntent(step, installed)
     return this.#write(step, output, stampOfBallot(term, sequence))

@@ -26,7 +26,7 @@ import { nobody, Operation, OperationPool } from '../../engine/frames/operation.
 import type { Handler, RequestFrame, Service } from '../../engine/frames/request-frame.ts'
 import type { ResponseFrame } from '../../engine/frames/response-frame.ts'
 import { isReservedKey } from '../../engine/shard/reserved-keys.ts'
-import { partitionOfKey } from '../../model/slots.ts'
+import { partitionOfKey, shardOfPartition } from '../../model/slots.ts'
 import { decodeRequest, isSingleRequest, keysOfRequest } from '../../model/versions/strong/request-codec.ts'
 import { SlotLocks, slotLockKeyOf } from '../../model/versions/strong/slot-locks.ts'
 import { LeaderProposal, type LedRequest, mayGrow, type ProposalParts, type Queue } from './leader-proposal.ts'
@@ -143,6 +143,11 @@ export class Leader implements Service {
       : (refusal(frame.bytes) ?? this.#terms.take(partition, frame.term, frame.silent))
     if (problem !== undefined) handler.onResult(problem, token)
     else this.#requests.submit(frame, handler, token)
+  }
+
+  /** Ends the terms of a shard that has stopped, because it has lost their counts of ETags (etags.ts). */
+  shardDown(shard: number, shards: number): void {
+    this.#terms.end((partition) => shardOfPartition(partition, shards) === shard)
   }
 
   /** For `Request` only. */

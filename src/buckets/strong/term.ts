@@ -6,21 +6,21 @@
  *   bits 4-29   round, from 1 on
  *   bits 0-3    the leader's position among the replicas of that stage
  *
- * A **stage** is one phase of a partition's move, or the time between moves. No two nodes take the
- * same term, and every stage begins above all earlier terms. Round 0 has no leader: it is the
- * lowest term that a replica accepts when a stage begins.
+ * A **stage** is one phase of a partition's move, or the time between moves. A restore begins one
+ * too. No two nodes take the same term, and every stage begins above all earlier terms. Round 0 has
+ * no leader: it is the lowest term that a replica accepts when a stage begins.
  */
 import { assert } from '../../base/assert.ts'
 import { firstPosition, hasPosition } from '../../cluster/masks.ts'
 import { type ReplicaHealth, slowMinorityOf } from '../../cluster/quorum.ts'
 import type { ReplicaPlans } from '../../cluster/replica/replica-plan.ts'
+import { termsPerEpoch } from '../../model/versions/ballot.ts'
 
-const stageUnit = 2 ** 30
 const roundUnit = 2 ** 4
 
 /** Returns round 0 of the stage that began in `epoch`. */
 export function firstTerm(epoch: number): number {
-  return epoch * stageUnit
+  return epoch * termsPerEpoch
 }
 
 /** Returns the term in the round after `term` that the replica at `position` may lead. */
@@ -31,11 +31,11 @@ export function nextTerm(term: number, position: number): number {
 }
 
 export function epochOf(term: number): number {
-  return Math.floor(term / stageUnit)
+  return Math.floor(term / termsPerEpoch)
 }
 
 export function hasLeader(term: number): boolean {
-  return term % stageUnit >= roundUnit
+  return term % termsPerEpoch >= roundUnit
 }
 
 export function positionOf(term: number): number {

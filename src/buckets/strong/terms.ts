@@ -107,6 +107,12 @@ export class Terms {
     return undefined
   }
 
+  /** Ends the terms of some partitions. Their next requests take new ones. */
+  end(isEnded: (partition: number) => boolean): void {
+    for (const [partition, term] of this.#terms.entries())
+      if (term !== undefined && isEnded(partition)) term.hasEnded = true
+  }
+
   /** Whether the leader of a partition is slow, and this node should take over. */
   isSubstitute(partition: number): boolean {
     const { replicaPlans, replicaMap, promisedTerms, localShards } = this.#parts

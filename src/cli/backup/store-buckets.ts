@@ -3,9 +3,18 @@ import type { HttpClient } from '../../client/http-client.ts'
 import { redisBucketIn, rowsOf } from '../document.ts'
 import type { BucketSettings } from './backup-format.ts'
 
-export type StoreBuckets = { readonly buckets: readonly BucketSettings[]; readonly redisBucket: string }
+export type StoreBuckets = {
+  readonly buckets: readonly BucketSettings[]
+  readonly redisBucket: string
+  /** 0 unless the store has been restored. */
+  readonly etagBase: number
+}
 
 export async function storeBucketsOf(client: HttpClient): Promise<StoreBuckets> {
   const { document } = await client.admin('GET', 'backup/buckets')
-  return { buckets: rowsOf(document, 'buckets') as readonly BucketSettings[], redisBucket: redisBucketIn(document) }
+  return {
+    buckets: rowsOf(document, 'buckets') as readonly BucketSettings[],
+    redisBucket: redisBucketIn(document),
+    etagBase: Number(document['etagBase'] ?? 0),
+  }
 }

@@ -68,7 +68,7 @@ export type ReplicaMap = {
   /** Returns whether a node cannot be reached now, but neither it nor its whole site is known to be down. */
   isSuspect(node: string): boolean
   speedOf(node: string): NodeSpeed
-  /** Returns the epoch in which a partition last changed its replicas, or the stage of its move. */
+  /** Returns the epoch in which a partition last changed its replicas, the stage of its move, or its ETag base. */
   changedAt(partition: number): number
   /** Returns the epoch and minEpoch that requests for a partition carry. */
   epochsAt(partition: number): Epochs

@@ -142,7 +142,7 @@ export class TopologyReplicaMap implements ReplicaMap {
   }
 
   changedAt(partition: number): number {
-    return this.topology.partitions[partition]!.since
+    return Math.max(this.topology.partitions[partition]!.since, this.topology.etagEpoch ?? 0)
   }
 
   epochsAt(partition: number): Epochs {

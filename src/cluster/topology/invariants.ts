@@ -15,6 +15,8 @@ export function invariantsOf(topology: Topology): readonly string[] {
   if (problem !== undefined) problems.push(`The topology has ${problem}`)
   if (topology.clusterVersion === 1 && topology.redisBucket !== impliedInVersion1.redisBucket)
     problems.push('Cluster version 1 cannot choose the bucket of Redis database 0')
+  if (topology.clusterVersion === 1 && topology.etagBase !== undefined)
+    problems.push('Cluster version 1 has no ETag base')
   const { length } = topology.partitions
   if (length < 1 || length > ClusterLimits.partitionsMax || (length & (length - 1)) !== 0)
     problems.push(`There are ${length} partitions`)

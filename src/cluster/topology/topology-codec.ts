@@ -33,7 +33,8 @@ import { isSameList, type PartitionState, stages, type Topology, type TopologyMe
 import { impliedInVersion1, topologyShape, topologyShape1 } from './topology-shapes.ts'
 
 const tableShape = binary(0, ClusterLimits.topologyBytesMax)
-const fieldNames = Object.keys(topologyShape.entries) as (keyof typeof topologyShape.entries)[]
+type Fields = Infer<typeof topologyShape>
+const fieldNames = Object.keys(topologyShape.entries) as (keyof Fields)[]
 
 /** A delta also has `fields`: those that differ from the base. */
 const deltaEntries = {
@@ -114,12 +115,14 @@ export function decodeTopology(bytes: Uint8Array): Topology | undefined {
     const before = latest?.partitions[partitions.length]
     partitions.push(before !== undefined && isSamePartition(before, partition) ? before : interned(partition, distinct))
   }
-  const unchanged = fieldNames.filter(
-    (name) => latest && isEqual(topologyShape.entries[name], latest[name], whole[name]),
-  )
+  const unchanged = fieldNames.filter((name) => latest && name in whole && isSameField(name, latest, whole))
   const topology = { ...whole, ...Object.fromEntries(unchanged.map((name) => [name, latest![name]])), partitions }
   if (invariantsOf(topology).length > 0) return undefined
   return isSameBytes(formOf(topology).bytes, bytes) ? remembered(topology) : undefined
+}
+
+function isSameField(name: keyof Fields, { [name]: a }: Fields, { [name]: b }: Fields): boolean {
+  return a === undefined || b === undefined ? a === b : isEqual(topologyShape.entries[name], a, b)
 }
 
 function remembered(topology: Topology): Topology {
@@ -145,7 +148,7 @@ export function digestOfBytes(bytes: Uint8Array): string {
 
 /** Encodes the difference between a topology and a later one of the same cluster. */
 export function encodeDelta(before: Topology, beforeDigest: string, after: Topology, afterDigest: string): Uint8Array {
-  const changed = fieldNames.filter((name) => !isEqual(topologyShape.entries[name], before[name], after[name]))
+  const changed = fieldNames.filter((name) => !isSameField(name, before, after))
   const writer = new VarintWriter()
   const memberIndexes = memberIndexesOf(after.members)
   for (const [index, partition] of after.partitions.entries()) {
@@ -179,7 +182,7 @@ export function applyDelta(before: Topology, beforeDigest: string, bytes: Uint8A
   if (known !== undefined && isSameBytes(known.delta, bytes)) return known.after
   const partitions = [...before.partitions]
   // The decoder returns no field with the value undefined.
-  const after = { ...before, ...(delta.fields as Partial<Infer<typeof topologyShape>>), partitions }
+  const after = { ...before, ...(delta.fields as Partial<Fields>), partitions }
   const reader = new VarintReader(delta.partitions)
   const distinct = new Map<string, PartitionState>()
   while (reader.remaining > 0) {

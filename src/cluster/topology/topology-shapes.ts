@@ -29,6 +29,7 @@ import {
   strongBucketName,
   userNameRule,
 } from '../../model/names.ts'
+import { etagBaseMax } from '../../model/versions/strong/etag-base.ts'
 
 const isWeight = (weight: unknown): boolean =>
   typeof weight === 'number' && weight >= 0.01 && weight <= 100 && Math.round(weight * 100) / 100 === weight
@@ -165,13 +166,19 @@ export const topologyShape1 = v.object({
 })
 
 /**
- * A topology without its partition table. No field may be undefined, because a delta leaves out the
- * fields that have not changed.
+ * A topology without its partition table. No field may become undefined, because a delta leaves out
+ * the fields that have not changed.
  */
 export const topologyShape = v.object({
   ...topologyShape1.entries,
   /** The bucket of Redis database 0. It need not exist. */
   redisBucket: bucketName,
+  /** Set by the latest restore (model/versions/strong/etag-base.ts), and never removed. */
+  etagBase: v.exactOptional(integer(1, etagBaseMax)),
+  /** The epoch that set `etagBase`, unless the founder had it. It begins a stage in every partition. */
+  etagEpoch: v.exactOptional(u32),
+  /** An operator has set `healAfterMs`, so a restore keeps it even if it is the default. */
+  isHealAfterSet: v.exactOptional(flag),
 })
 
 /** The values that the later fields always have in cluster version 1. */

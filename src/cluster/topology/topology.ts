@@ -72,7 +72,7 @@ export type Topology = Infer<typeof topologyShape> & {
 /** The part of a topology that a node outside a cluster has too, and that each thread copies. */
 export type Metadata = Pick<
   Topology,
-  'replicationFactor' | 'buckets' | 'nextBucketId' | 'redisBucket' | 'users' | 'tokens'
+  'replicationFactor' | 'buckets' | 'nextBucketId' | 'redisBucket' | 'etagBase' | 'users' | 'tokens'
 >
 /** Returns the fields that change. */
 export type MetadataChange = (before: Metadata) => Partial<Omit<Metadata, 'replicationFactor'>> | TopologyRefusal

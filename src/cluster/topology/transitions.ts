@@ -12,7 +12,8 @@ import { formatDurationMs } from '../../base/duration.ts'
 import { problemOf } from '../../base/shape.ts'
 import { ClusterLimits, Limits } from '../../config.ts'
 import { defaultSiteName } from '../../model/names.ts'
-import { supportedVersions } from '../cluster-version.ts'
+import { termsPerEpoch } from '../../model/versions/ballot.ts'
+import { firstVersionWith, supportedVersions } from '../cluster-version.ts'
 import { levelAbove, withBuiltInBuckets } from './buckets.ts'
 import { canRollBack, movesLeft, rolledBack, stageOfMoves, unsettledOf } from './moves.ts'
 import { readSet, replicasOf } from './replica-sets.ts'
@@ -109,6 +110,7 @@ export function create(creation: Creation): Topology | TopologyRefusal {
     replicationFactor: Math.max(Limits.replicationFactorDefault, ...levels),
     ...withBuiltInBuckets({ buckets, nextBucketId }),
     redisBucket: creation.redisBucket ?? impliedInVersion1.redisBucket,
+    ...(creation.etagBase !== undefined && { etagBase: creation.etagBase }),
     users,
     tokens,
     waiting: [],
@@ -423,14 +425,25 @@ export function changeHealAfter(topology: Topology, healAfterMs: number): Topolo
     const range = `${formatDurationMs(least)} to ${formatDurationMs(most)}`
     return refusal('BAD_HEAL_AFTER', `Cannot set heal-after to ${healAfterMs} ms: it must be ${range}, or off`)
   }
-  if (healAfterMs === topology.healAfterMs) return refusal('NO_CHANGE', 'Cannot set heal-after: it has this value')
-  return nextOf(topology, { healAfterMs })
+  const isMarked = topology.clusterVersion >= firstVersionWith.restoredSettings
+  if (healAfterMs === topology.healAfterMs && (!isMarked || isHealAfterSet(topology)))
+    return refusal('NO_CHANGE', 'Cannot set heal-after: it has this value')
+  return nextOf(topology, { healAfterMs, ...(isMarked && { isHealAfterSet: true }) })
 }
 
-/** Changes buckets or users. */
+/** Whether an operator has set `heal-after`. In cluster version 1, only its value can show that. */
+export function isHealAfterSet(topology: Topology): boolean {
+  return topology.isHealAfterSet === true || topology.healAfterMs !== ClusterLimits.healAfterMsDefault
+}
+
+/** Changes buckets, users or the ETag base. */
 export function changeMetadata(topology: Topology, change: MetadataChange): Topology | TopologyRefusal {
   const changed = change(topology)
-  return 'refused' in changed ? changed : nextOf(topology, changed)
+  if ('refused' in changed) return changed
+  const next = nextOf(topology, changed)
+  if (next.etagBase === undefined || next.etagBase === topology.etagBase) return next
+  // Until a cluster has a base, its ETags begin with its terms.
+  return { ...next, etagBase: Math.max(next.etagBase, next.epoch * termsPerEpoch), etagEpoch: next.epoch }
 }
 
 /**

@@ -45,6 +45,8 @@ export const ControlWord = {
    * The node thread raises it at any time.
    */
   clusterVersion: 9,
+  /** The store's ETag base, or 0: a 64-bit float in two words. The node thread sets it at any time. */
+  etagBase: 10,
   /** Incremented by the shard thread in each iteration of its loop. The supervisor reads it. */
   heartbeat: 32,
   /** Records recovered so far, to show progress. */
@@ -99,6 +101,11 @@ export const controlKiBMax = 0x7fff_ffff
 
 /** Whether readers at this `ControlWord.publishVersion` find all records of a step or none. */
 export const isBetweenPublishes = (version: number | undefined): boolean => version !== undefined && (version & 1) === 0
+
+/** Makes a shard use an ETag base (model/versions/strong/etag-base.ts). */
+export function showETagBase({ control }: ShardMemory, base: number): void {
+  new Float64Array(control)[ControlWord.etagBase / 2] = base
+}
 
 export function shardMetricsOf(control: SharedArrayBuffer): Float64Array {
   return new Float64Array(control, ControlWord.metrics * 4)

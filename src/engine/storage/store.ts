@@ -189,6 +189,11 @@ export class ShardStore {
     return Atomics.load(this.#control, ControlWord.clusterVersion)
   }
 
+  /** See model/versions/strong/etag-base.ts. It can change between two calls. */
+  get etagBase(): number {
+    return this.#positions[ControlWord.etagBase / 2]!
+  }
+
   /** Maximum size of a record, in bytes. */
   get recordBytesMax(): number {
     return sizeOfLargestRecord(this.arena.segmentBytes)

@@ -1,6 +1,7 @@
 /**
  * A ballot orders the writes of a strong bucket: by the leader's term, then by a sequence within
- * that term. The ETag of a strong key is the ballot of its last change.
+ * that term. The ETag of a strong key is the ballot of its last change. In a restored store it only
+ * has the same form and order (strong/etag-base.ts).
  *
  * A strong record stores its ballot in the place of a stamp (stamp.ts). Both sort alike, so version
  * sets and storage need not know the kind of a bucket. Only this file converts between the two.
@@ -13,6 +14,9 @@ import type { Stamp } from './stamp.ts'
 export type Ballot = { readonly term: number; readonly sequence: number }
 
 export const ballotBytes = 16
+
+/** Each epoch of a cluster has its own range of terms (buckets/strong/term.ts). */
+export const termsPerEpoch = 2 ** 30
 
 /** Negative if `a` is earlier than `b`. */
 export function compareBallots(a: Ballot, b: Ballot): number {

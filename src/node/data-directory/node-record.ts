@@ -19,7 +19,7 @@
  *   buckets/NAME  { id, consistency, r, w, ... }
  *                 on a cluster member a copy of the topology's buckets
  *   bucketId      { next }
- *   settings      { redisBucket }
+ *   settings      { redisBucket, etagBase }
  *                 from cluster version 2 on. On a cluster member a copy, like the buckets
  *   users         { users: [{ name, role, ... }], tokens: [{ id, user, ... }] }
  *                 on a cluster member a copy, like the buckets. It has hashes, but no secrets
@@ -142,7 +142,7 @@ export class NodeRecord {
       buckets: buckets.sort((a, b) => a.id - b.id),
       // Ids are assigned in order and never reused.
       nextBucketId: this.#read<{ next: number }>('bucketId')?.next ?? 1,
-      ...(this.#read<Pick<Metadata, 'redisBucket'>>(settingsRowKey) ?? impliedInVersion1),
+      ...(this.#read<Pick<Metadata, 'redisBucket' | 'etagBase'>>(settingsRowKey) ?? impliedInVersion1),
       ...(this.#read<UserSet>('users') ?? noUsers),
     }
   }
@@ -182,18 +182,19 @@ export class NodeRecord {
   /** Stores the difference between two states of the metadata. */
   replaceMetadata(
     before: Metadata,
-    { buckets, nextBucketId: next, redisBucket, users, tokens }: Metadata,
+    { buckets, nextBucketId: next, redisBucket, etagBase, users, tokens }: Metadata,
   ): Promise<void> {
     const names = new Set(buckets.map(({ name }) => name))
     const gone = before.buckets.filter(({ name }) => !names.has(name))
     const unchanged = new Set(before.buckets)
     const changed = buckets.filter((bucket) => !unchanged.has(bucket))
+    const hasSameSettings = redisBucket === before.redisBucket && etagBase === before.etagBase
     const hasSameUsers = users === before.users && tokens === before.tokens
     return this.#commit([
       ...gone.map(({ name }) => ({ op: 'delete' as const, key: `buckets/${name}` })),
       ...changed.map((bucket) => put(`buckets/${bucket.name}`, bucket)),
       put('bucketId', { next }),
-      ...(redisBucket === before.redisBucket ? [] : [put(settingsRowKey, { redisBucket })]),
+      ...(hasSameSettings ? [] : [put(settingsRowKey, { redisBucket, etagBase })]),
       ...(hasSameUsers ? [] : [put('users', { users, tokens })]),
     ])
   }

@@ -13,7 +13,15 @@ export type AppliedMetadataOptions = {
   readonly fail: (error: unknown) => void
 }
 
-const metadataFields = ['clusterVersion', 'replicationFactor', 'buckets', 'redisBucket', 'users', 'tokens'] as const
+const metadataFields = [
+  'clusterVersion',
+  'replicationFactor',
+  'buckets',
+  'redisBucket',
+  'etagBase',
+  'users',
+  'tokens',
+] as const
 const usersProposalRetryMs = 5_000
 
 export class AppliedMetadata {

@@ -14,7 +14,7 @@ import {
 import { ackGroups, acksNeeded, readGroups, scopeOfLevel } from '../../cluster/topology/replica-sets.ts'
 import { siteLookupOf, siteNamesOf, strongScope } from '../../cluster/topology/sites.ts'
 import type { Topology, TopologyMember } from '../../cluster/topology/topology.ts'
-import type { MemberChange } from '../../cluster/topology/transitions.ts'
+import { isHealAfterSet, type MemberChange } from '../../cluster/topology/transitions.ts'
 import { awaitingReplacement } from '../../cluster/topology/unreplaced-nodes.ts'
 import { ClusterLimits } from '../../config.ts'
 import { compareNames } from '../../model/names.ts'
@@ -48,6 +48,7 @@ export function clusterDocument(
     partitions: topology.partitions.length,
     replicationFactor: topology.replicationFactor,
     healAfterMs: topology.healAfterMs,
+    isHealAfterSet: isHealAfterSet(topology),
     voters: topology.voters,
     ...(barred === undefined ? {} : { barred: { voters: barred.voters, why: barred.why } }),
     members: nodesOf(topology, isAlive),

@@ -55,6 +55,7 @@ export async function startMember(keys: number, clusterId = 'c1') {
         })),
       },
       '/v1/limits': { valueBytesMax: member.valueBytesMax },
+      '/v1/backup/etags': { etagBase: 1 },
       '/v1/users': { users: [] },
       '/v1/backup/users': { users: member.users, tokens: [] },
     }

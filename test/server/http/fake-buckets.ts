@@ -58,6 +58,13 @@ export class FakeBuckets implements BucketAdmin {
     done(undefined, undefined)
   }
 
+  etagBase = 0
+
+  raiseETags(backedUp: number, _requester: unknown, done: Callback<undefined>): void {
+    this.etagBase = Math.max(this.etagBase, backedUp) + 1
+    done(undefined, undefined)
+  }
+
   delete(name: string, _requester: unknown, done: Callback<undefined>): void {
     if (name === 'default') {
       done(new SunwiseError('CONFLICT', 'The bucket default cannot be deleted'), undefined)

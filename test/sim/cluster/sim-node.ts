@@ -21,7 +21,7 @@ import { TimeAgreement } from '../../../src/cluster/time/time-agreement.ts'
 import { Limits } from '../../../src/config.ts'
 import type { Shard } from '../../../src/engine/shard/shard.ts'
 import { sizeOfLargestRecord } from '../../../src/engine/storage/log/log-control.ts'
-import { ControlWord } from '../../../src/engine/storage/shard-memory.ts'
+import { ControlWord, showETagBase } from '../../../src/engine/storage/shard-memory.ts'
 import { spareSpaceOf } from '../../../src/engine/storage/space/headroom.ts'
 import type { Catalog, Clock } from '../../../src/env.ts'
 import type { LifecycleOptions, MemberResources } from '../../../src/member/lifecycle/lifecycle-options.ts'
@@ -283,8 +283,10 @@ export class SimNode extends SimMachine {
       usersVersion: () => 0,
       opened: (member) => this.#watch(member),
       statusChanged: () => {},
-      adopted: ({ buckets, nextBucketId }) =>
-        this.#shardHost.adoptBuckets({ live: new Set(buckets.map(({ id }) => id)), below: nextBucketId }),
+      adopted: ({ buckets, nextBucketId, etagBase = 0 }) => {
+        showETagBase(thread.memory, etagBase)
+        this.#shardHost.adoptBuckets({ live: new Set(buckets.map(({ id }) => id)), below: nextBucketId })
+      },
     }
     const lifecycle: MemberLifecycle = new MemberLifecycle(options)
     if (host === undefined) lifecycle.open({ founds: this.founds, seeds: this.options.seeds })

@@ -8,7 +8,7 @@ import { Limits } from '../../../src/config.ts'
 import { FrameKind } from '../../../src/engine/frames/frame.ts'
 import { Shard } from '../../../src/engine/shard/shard.ts'
 import { isRetired, type KnownBuckets, retiresMore } from '../../../src/engine/storage/known-buckets.ts'
-import { ControlWord, type ShardMemory, ShardState } from '../../../src/engine/storage/shard-memory.ts'
+import { ControlWord, type ShardMemory, ShardState, showETagBase } from '../../../src/engine/storage/shard-memory.ts'
 import { ShardReader } from '../../../src/engine/storage/shard-reader.ts'
 import type { ShardStoreOptions } from '../../../src/engine/storage/store.ts'
 import type { Chunk } from '../../../src/engine/storage/tables/ingest.ts'
@@ -105,6 +105,7 @@ export class SimShardHost {
     const { links, thread } = run
     const { memory } = thread
     new Int32Array(memory.control)[ControlWord.needsNewActor] = this.#node.needsNewActor ? 1 : 0
+    showETagBase(memory, run.lifecycle.member?.topology?.etagBase ?? 0)
     const shard = new Shard(
       {
         disk: this.#node.disk,

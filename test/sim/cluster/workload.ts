@@ -70,6 +70,7 @@ export const otherFeatureKinds = [
   'scans',
   'allowances',
   'slotLocks',
+  'restores',
   ...taskKinds,
 ] as const
 export type Feature = (typeof featureKinds)[number] | (typeof otherFeatureKinds)[number]

@@ -7,12 +7,13 @@ import { hasProperties } from '../../../cluster/topology/buckets.ts'
 import type { RequestedBucketProperties } from '../../../model/bucket-shape.ts'
 import { redisBucketName, strongBucketName } from '../../../model/names.ts'
 import type { ResolvedBucket } from '../../../model/requests.ts'
+import { etagBaseMax } from '../../../model/versions/strong/etag-base.ts'
 import type { HttpContext } from '../http-context.ts'
 import { forbidden, withCaller } from '../requests/access.ts'
 import { bodySchema } from '../requests/json-body.ts'
 import { jsonResponse, type Route, responding, respondWith } from '../route.ts'
 import { parseTtlMs } from '../schemas/query.ts'
-import { flag, listOf, named, object, positiveInteger, quorum, text, whole } from '../schemas/schemas.ts'
+import { flag, integer, listOf, named, object, positiveInteger, quorum, text, whole } from '../schemas/schemas.ts'
 import { findBucket } from './key-routes.ts'
 
 const path = '/v1/buckets/{bucket}'
@@ -51,6 +52,12 @@ function bucketJson(bucket: ResolvedBucket): Record<string, unknown> {
   }
 }
 
+const listMembers = {
+  buckets: listOf(bucketSchema),
+  redisBucket: { ...text, description: 'the bucket of Redis database 0' },
+}
+const etagBase = { ...integer, minimum: 0, maximum: etagBaseMax, description: 'the ETag base, as in a backup, or 0' }
+
 const listBuckets: Route = {
   operationId: 'listBuckets',
   method: 'GET',
@@ -58,12 +65,11 @@ const listBuckets: Route = {
   access: 'monitor',
   summary: 'Lists buckets and their properties',
   responses: {
-    200: jsonResponse(
-      'The buckets that the user has a role in',
-      whole({ buckets: listOf(bucketSchema), redisBucket: { ...text, description: 'the bucket of Redis database 0' } }),
-    ),
+    200: jsonResponse('The buckets that the user has a role in', whole(listMembers)),
   },
-  handle: listing(bucketJson, ({ services, buckets }) => services.redisBucket ?? buckets.redisBucket),
+  handle: listing(bucketJson, ({ services, buckets }) => ({
+    redisBucket: services.redisBucket ?? buckets.redisBucket,
+  })),
 }
 
 const backUpBuckets: Route = {
@@ -71,9 +77,10 @@ const backUpBuckets: Route = {
   operationId: 'backUpBuckets',
   path: '/v1/backup/buckets',
   summary: 'Lists buckets for a backup: valueBytesMax is null unless a bucket sets it, and --redis-bucket is ignored',
+  responses: { 200: jsonResponse('The buckets, and the settings of the store', whole({ ...listMembers, etagBase })) },
   handle: listing(
     (bucket) => ({ ...bucketJson(bucket), valueBytesMax: bucket.ownValueBytesMax ?? null }),
-    ({ buckets }) => buckets.redisBucket,
+    ({ buckets: { redisBucket, etagBase } }) => ({ redisBucket, etagBase }),
   ),
 }
 
@@ -100,11 +107,27 @@ const restoreSettings: Route<{ readonly redisBucket: string }> = {
   },
 }
 
-function listing(jsonOf: typeof bucketJson, redisBucketOf: (context: HttpContext) => string): Route['handle'] {
+const raiseETags: Route<{ readonly etagBase: number }> = {
+  operationId: 'raiseETags',
+  method: 'POST',
+  path: '/v1/backup/etags',
+  access: 'admin',
+  summary: 'Makes all later ETags of strong keys exceed those of the store of a backup, and of earlier restores',
+  body: bodySchema({ etagBase }, ['etagBase']),
+  responses: { 200: jsonResponse('The new base', whole({ etagBase })) },
+  errors: ['CONFLICT', 'QUORUM_NOT_MET'],
+  handle(request, { body }) {
+    const { buckets } = request.httpContext
+    const respond = responding(request, () => respondWith(request, { etagBase: buckets.etagBase }))
+    buckets.raiseETags(body.etagBase, request.requester, respond)
+  },
+}
+
+function listing(jsonOf: typeof bucketJson, settingsOf: (context: HttpContext) => object): Route['handle'] {
   return (request) =>
     withCaller(request, (caller) => {
       const buckets = request.httpContext.buckets.all().filter(({ name }) => caller.may('monitor', name))
-      respondWith(request, { buckets: buckets.map(jsonOf), redisBucket: redisBucketOf(request.httpContext) })
+      respondWith(request, { buckets: buckets.map(jsonOf), ...settingsOf(request.httpContext) })
     })
 }
 
@@ -177,4 +200,5 @@ export const bucketRoutes: readonly Route[] = [
   deleteBucket,
   backUpBuckets,
   restoreSettings,
+  raiseETags,
 ]

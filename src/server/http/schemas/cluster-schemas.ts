@@ -47,6 +47,7 @@ const cluster = named(
       partitions: integer,
       replicationFactor: integer,
       healAfterMs: integer,
+      isHealAfterSet: { type: 'boolean' },
       voters: { type: 'array', items: text },
       barred: object({ voters: { type: 'array', items: text }, why: text }, ['voters', 'why']),
       members: { type: 'array', items: node },

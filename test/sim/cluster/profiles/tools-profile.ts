@@ -11,7 +11,7 @@ export function withTools(profile: ClusterSimOptions): ClusterSimOptions {
   if (consistency === 'strong') {
     // A slot lock may hold up other requests for longer than these runs allow.
     const isTimed = faults.includes('oneNode') || faults.includes('siteCut')
-    const kinds: Feature[] = isTimed ? ['scans', 'allowances'] : ['scans', 'allowances', 'slotLocks']
+    const kinds: Feature[] = isTimed ? ['scans', 'allowances'] : ['scans', 'allowances', 'slotLocks', 'restores']
     return adding(...kinds.filter(() => random.chance(1, 3)))
   }
   // A client that scans all the time would take most of a long run.

@@ -11,6 +11,7 @@
  *   scans        backups read the accounts beside the transfers (account-scans.ts)
  *   allowances   transactions that only read must wait for memory, and then run again
  *   slotLocks    some reads lock their slot until the client's next request, as a script does
+ *   restores     the cluster gets new ETag bases (restores.ts)
  */
 
 import { isDeepStrictEqual } from 'node:util'
@@ -35,6 +36,7 @@ import type { WorkloadHost } from '../workload-host.ts'
 import { AccountScans } from './account-scans.ts'
 import { LatencyLimits } from './latency-limits.ts'
 import { commandSequenceOf, redisTasks, responseOfOutput } from './redis-tasks.ts'
+import { planRestores } from './restores.ts'
 import { type Response, StrongHistory, type StrongOperation, type StrongRequest } from './strong-history.ts'
 import { get, keysOf, sumOf, type Task, type TaskKind, taskKinds, tasks } from './strong-tasks.ts'
 
@@ -118,6 +120,7 @@ export class StrongWorkload {
 
   begin(clients: number): void {
     for (let index = 0; index < clients; index++) this.#nextTask(this.#client(index))
+    if (this.#features.has('restores')) planRestores(this.#sim)
   }
 
   /** Reads every key at one node. */
