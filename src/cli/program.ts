@@ -422,6 +422,7 @@ export function buildProgram(terminal: Terminal, machinery: Machinery, done: (co
       '--overwrite',
       'restore although the store has keys: replace those of the backup, and delete those that its increment deletes',
     )
+    .option('--users', 'restore users and tokens even if the backup is of this store, which may have removed them')
     .option('--no-users', 'leave out users and tokens')
     .option('--salvage', 'restore the intact parts of a damaged backup, name what is lost, and then exit with 1')
   addOffline(
@@ -471,13 +472,14 @@ export function buildProgram(terminal: Terminal, machinery: Machinery, done: (co
   const addUser = adderOf(user, connectionSettings)
   const addToken = adderOf(token, connectionSettings)
   const asks = 'Asks for the password, or reads standard input'
-  addUser('add <name>', `add a user, or replace its role and buckets. ${asks}`, ofUsers('userAddCommand'))
+  addUser('add <name>', `add a user. ${asks}`, ofUsers('userAddCommand'))
     .option('--role <role>', 'monitor, read, write or admin')
     .option(
       '--buckets <names>',
       'comma-separated buckets that the role is limited to, or * (default for a new user: *)',
     )
-    .option('--keep-password', 'keep the password of an existing user')
+    .option('--replace', 'if the user exists, replace its password, role and buckets. Its tokens get the new rights')
+    .option('--keep-password', 'replace only the role and buckets of an existing user')
   addUser('list', 'list the users and their roles', ofUsers('userListCommand'))
   addUser('remove <name>', 'remove a user and revoke its tokens', ofUsers('userRemoveCommand')).alias('delete')
   addUser('password <name>', `change the password of a user. ${asks}`, ofUsers('userPasswordCommand')).alias('passwd')

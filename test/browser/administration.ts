@@ -76,6 +76,12 @@ browserTest('Console: manages a user, and shows its token only once (nightly)', 
   await dialog.getByLabel('Applies to').selectOption('some')
   await dialog.getByRole('checkbox', { name: 'default' }).check()
   await dialog.getByText('May read, write and delete the keys of default').waitFor()
+  // Another admin takes the name after the page has loaded the users.
+  const path = `/v1/users/${encodeURIComponent(login.user)}`
+  await node.json('PUT', path, { role: 'monitor', password: 'password of another' })
+  await button(page, 'Create user').click()
+  await dialog.getByText('it exists already').waitFor()
+  await node.json('DELETE', path)
   await button(page, 'Create user').click()
   await button(page, `Edit ${login.user}`).waitFor()
   assert.equal(await statusOf(authorizationOf(login)), 204)

@@ -1,5 +1,6 @@
 /** `user add|list|remove|password` and `token create|list|revoke`. */
 import { SunwiseError } from '../../base/errors.ts'
+import type { HttpClient } from '../../client/http-client.ts'
 import { bucketNameRule, isBucketName, isUserName, roles, userNameRule } from '../../model/names.ts'
 import { type CommandContext, checkEndpointsEncrypted, clientOf, parsedOption, textOption } from '../command-context.ts'
 import { type Row, rowsOf, show } from '../document.ts'
@@ -7,7 +8,7 @@ import { escapeCommands, note } from '../terminal.ts'
 import { textTable } from '../text-table.ts'
 import { readNewPassword } from './new-password.ts'
 
-/** Adds a user, or changes an existing one. */
+/** Adds a user. Changes an existing one only if a flag asks for that. */
 export async function userAddCommand(context: CommandContext, name: string): Promise<void> {
   checkName(name)
   const expected = 'monitor, read, write or admin'
@@ -18,15 +19,53 @@ export async function userAddCommand(context: CommandContext, name: string): Pro
   const buckets = given === '*' ? null : parsedOption(context, 'buckets', parseBuckets, expectedBuckets)
   checkEndpointsEncrypted(context)
   const client = clientOf(context)
-  const users = given === undefined ? rowsOf((await client.admin('GET', 'users')).document, 'users') : []
-  const limit = users.find((user) => user['name'] === name)?.['buckets']
-  if (Array.isArray(limit)) {
+  const keepsPassword = context.options['keepPassword'] === true
+  // Only a user that exists has a password to keep.
+  const mayReplace = keepsPassword || context.options['replace'] === true
+  const before = await userNamed(client, name)
+  if (before !== undefined && !mayReplace) throw userExists(name)
+  const limit = before?.['buckets']
+  if (given === undefined && Array.isArray(limit)) {
     const advice = `Add --buckets ${limit.join(',')} to keep that, or --buckets '*' to allow all buckets`
     throw new SunwiseError('BAD_CONFIG', `The user ${name} is limited to some buckets. ${advice}`)
   }
-  const password = context.options['keepPassword'] === true ? undefined : await readNewPassword(context.terminal, name)
-  const { isNew, document } = await client.admin('PUT', `users/${name}`, { role, buckets, password })
+  const user = { role, buckets, password: keepsPassword ? undefined : await readNewPassword(context.terminal, name) }
+  const tokens = before === undefined ? [] : await tokenIdsOf(client, name)
+  const { isNew, document } = await (mayReplace
+    ? client.admin('PUT', `users/${name}`, user)
+    : addNew(client, name, user))
   await report(context, { ...document, created: isNew }, `user ${name} ${isNew ? 'added' : 'changed'}`)
+  const hasOtherRights = before?.['role'] !== role || String(limit) !== String(document['buckets'])
+  if (hasOtherRights && tokens.length > 0 && context.output !== 'json')
+    note(context.terminal, `its tokens have the new rights too: ${tokens.join(', ')}; see "sunwise token revoke"`)
+}
+
+async function userNamed(client: HttpClient, name: string): Promise<Row | undefined> {
+  return rowsOf((await client.admin('GET', 'users')).document, 'users').find((user) => user['name'] === name)
+}
+
+async function tokenIdsOf(client: HttpClient, name: string): Promise<unknown[]> {
+  const tokens = rowsOf((await client.admin('GET', 'tokens')).document, 'tokens')
+  return tokens.filter(({ user }) => user === name).map(({ id }) => id)
+}
+
+/** Fails if another admin has added the name meanwhile, for example while the password was typed. */
+async function addNew(client: HttpClient, name: string, user: Row): ReturnType<HttpClient['admin']> {
+  try {
+    return await client.admin('PUT', `users/${name}`, { ...user, replace: false })
+  } catch (error) {
+    if (!(error instanceof SunwiseError)) throw error
+    if (error.extra?.['refused'] === 'USER_EXISTS') throw userExists(name)
+    // A node of release 0.1.0 refuses the condition, so only this command can check it.
+    if (error.extra?.['property'] !== 'replace') throw error
+    if ((await userNamed(client, name)) !== undefined) throw userExists(name)
+    return await client.admin('PUT', `users/${name}`, user)
+  }
+}
+
+function userExists(name: string): SunwiseError {
+  const advice = 'Choose another name, or add --replace to change its password and its rights, which its tokens get too'
+  return new SunwiseError('CONFLICT', `Cannot add user "${name}": it exists already. ${advice}`)
 }
 
 export async function userListCommand(context: CommandContext): Promise<void> {

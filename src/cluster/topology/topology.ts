@@ -281,6 +281,7 @@ export type RefusalCode =
   | 'BUCKET_UNKNOWN'
   | 'TOO_MANY_BUCKETS'
   | 'BAD_USER'
+  | 'USER_EXISTS'
   | 'USER_UNKNOWN'
   | 'TOKEN_UNKNOWN'
   | 'TOO_MANY_USERS'

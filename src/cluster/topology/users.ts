@@ -29,6 +29,8 @@ export type UserChange =
       readonly role: Role
       readonly buckets?: readonly string[] | undefined
       readonly passwordHash?: string | undefined
+      /** Refuses the change if the user exists. */
+      readonly mustBeNew?: boolean
     }
   /** Also revokes the user's tokens. */
   | { readonly type: 'deleteUser'; readonly name: string }
@@ -122,9 +124,11 @@ export function userProblems({ users, tokens }: UserSet): readonly string[] {
 
 function withUser(
   { users, tokens }: UserSet,
-  { name, role, buckets, passwordHash }: Omit<UserChange & { type: 'putUser' }, 'type'>,
+  { name, role, buckets, passwordHash, mustBeNew }: Omit<UserChange & { type: 'putUser' }, 'type'>,
 ): UserSet | TopologyRefusal {
   const present = users.find((user) => user.name === name)
+  if (present !== undefined && mustBeNew === true)
+    return refusal('USER_EXISTS', `Cannot add user "${name}": it exists already`)
   const hash = passwordHash ?? present?.passwordHash
   if (hash === undefined) return refusal('BAD_USER', 'Cannot add a user without a password')
   const requested = { name, role, buckets, passwordHash: hash }

@@ -185,3 +185,28 @@ test('An interrupted restore names the command that gives a bucket its settings 
   await succeed(`backup restore - --overwrite ${at('new')}`, piped.outputBytes)
   assert.equal(await limitOf(), 5000)
 })
+
+test('A restore into the store of the backup leaves out removed users and tokens, unless it has --users (slow)', async (t) => {
+  const root = temporaryDirectory(t)
+  await using held = new AsyncDisposableStack()
+  const { env, endpoint, http } = await start(held, join(root, 'data'), 'the admin password')
+  await http.admin('PUT', 'users/shop', { role: 'write', password: 'the shop password' })
+  const create = async (user: string) => (await http.admin('POST', 'tokens', { user })).document
+  const tokens = [await create('shop'), await create('admin')]
+  const piped = new FakeTerminal()
+  await succeed('backup create -', '', env, piped)
+  await succeed(`backup create ${root}/backups`, '', env)
+  await http.admin('DELETE', 'users/shop')
+  await http.admin('DELETE', `tokens/${tokens[1]!['id']}`)
+  const statusOf = async ({ token }: Record<string, unknown>): Promise<number> =>
+    (await fetch(`${endpoint}/v1/me`, { headers: { authorization: `Bearer ${token}` } })).status
+
+  // The store is empty at first, so it needs no --overwrite.
+  for (const source of [`${root}/backups`, '- --overwrite']) {
+    const { errors } = await succeed(`backup restore ${source}`, piped.outputBytes, env)
+    assert.match(errors, /left out user shop\n(left out token \w+ of user .*\n){2}.*add --users\n/)
+    assert.deepEqual(await Promise.all(tokens.map(statusOf)), [401, 401])
+  }
+  assert.match((await succeed(`backup restore ${root}/backups --users`, '', env)).errors, /added user shop/)
+  assert.deepEqual(await Promise.all(tokens.map(statusOf)), [200, 200])
+})

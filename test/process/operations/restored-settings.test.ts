@@ -109,6 +109,6 @@ test('A restore into a store of cluster version 1 says that tokens may be lower 
   assert.deepEqual(readFileSync(file).subarray(0, BackupBytes.preamble), preambleOf(3), 'the last release reads it')
   const line = `backup restore ${file} --overwrite`
   assert.match(await run(line), /fencing tokens may be lower.*"sunwise cluster upgrade" first/)
-  await run('cluster upgrade --yes')
+  await run('cluster upgrade')
   assert.doesNotMatch(await run(line), /fencing/)
 })

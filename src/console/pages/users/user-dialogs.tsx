@@ -76,24 +76,18 @@ function useOwnPassword() {
   return { authorization: basicAuthorization(currentUser()?.name ?? '', password), field }
 }
 
-export function UserDialog({
-  before,
-  users,
-  onChanged,
-  onClose,
-}: DialogProps & { before?: UserJson; users: readonly UserJson[] }) {
+export function UserDialog({ before, onChanged, onClose }: DialogProps & { before?: UserJson }) {
   const [user, setUser] = useState<UserJson>(before ?? { name: '', role: 'read', buckets: null })
   const [password, setPassword] = useState<string>()
   const { name, role, buckets } = user
   const existing = useLoad(listBuckets, []).value?.map((bucket) => bucket.name) ?? []
   const save = async (): Promise<void> => {
     if (!isUserName(name)) throw new Error(`The name of a user is ${userNameRule}`)
-    // The same request creates a user and replaces one.
-    if (!before && users.some((other) => other.name === name)) throw new Error(`The user ${name} exists already`)
     await change(`The user ${name} is ${before ? 'changed' : 'created'}.`, 'PUT', pathOf(name), {
       role,
       buckets,
       password,
+      ...(!before && { replace: false }),
     })
     onClose()
     if (isSelf(name)) resumeSession()

@@ -37,7 +37,7 @@ export function UsersPage() {
   const [dialog, open] = useDialog(accounts.reload)
   const users = accounts.value?.users ?? []
   const create = may('admin') && users.length > 0 && (
-    <Button kind="primary" icon="plus" onClick={() => open((props) => <UserDialog {...props} users={users} />)}>
+    <Button kind="primary" icon="plus" onClick={() => open((props) => <UserDialog {...props} />)}>
       New user
     </Button>
   )
@@ -83,7 +83,7 @@ function Users({ users, tokens, open }: Props) {
             isSmall
             icon="edit"
             label={`Edit ${name}`}
-            onClick={() => open((props) => <UserDialog {...props} before={user} users={users} />)}
+            onClick={() => open((props) => <UserDialog {...props} before={user} />)}
           />
           <Button
             isSmall

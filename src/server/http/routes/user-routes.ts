@@ -42,6 +42,7 @@ const password = {
   writeOnly: true,
   description: `a text of at least ${ConnectionLimits.passwordCharactersMin} characters`,
 }
+const replace = { ...flag, description: 'true, the default, or false to fail with CONFLICT if the user exists' }
 const unconfirmed = {
   ...listOf(text),
   description: 'Names of the members that have not applied the change yet. They apply it when they return',
@@ -139,18 +140,24 @@ const listUsers: Route = {
   handle: (request) => respondWith(request, { users: usersOf(request).all().map(describeUser) }),
 }
 
-const putUser: Route<{ readonly role: Role; readonly buckets?: string[] | null; readonly password?: string }> = {
+const putUser: Route<{
+  readonly role: Role
+  readonly buckets?: string[] | null
+  readonly password?: string
+  readonly replace?: boolean
+}> = {
   operationId: 'putUser',
   method: 'PUT',
   path: '/v1/users/{name}',
   access: 'admin',
   summary: 'Creates a user, or replaces its role and buckets. Only a new user needs a password',
-  body: bodySchema({ role: userMembers.role, buckets: userMembers.buckets, password }, ['role']),
+  body: bodySchema({ role: userMembers.role, buckets: userMembers.buckets, password, replace }, ['role']),
   responses: { 200: jsonResponse('Changed', changedUser), 201: jsonResponse('Created', changedUser) },
   errors,
   handle(request, { params: { name }, body }) {
     const limit = usersOf(request).find(name)?.buckets
-    if (limit !== undefined && body.buckets === undefined) {
+    const mustBeNew = body.replace === false
+    if (limit !== undefined && body.buckets === undefined && !mustBeNew) {
       const advice = `Send "buckets":${JSON.stringify(limit)} to keep that, or "buckets":null to allow all buckets`
       throw new SunwiseError('BAD_USER', `The user ${name} is limited to some buckets. ${advice}`)
     }
@@ -158,7 +165,7 @@ const putUser: Route<{ readonly role: Role; readonly buckets?: string[] | null; 
     // Check access again, because the caller may have lost its role while the password was hashed.
     const put = (passwordHash?: string): void =>
       authorize(request, 'admin', undefined, () =>
-        change(request, { type: 'putUser', ...user, passwordHash }, describeUser(user)),
+        change(request, { type: 'putUser', ...user, passwordHash, mustBeNew }, describeUser(user)),
       )
     if (body.password === undefined) put()
     else withHash(request, body.password, put)

@@ -141,3 +141,12 @@ test('A store without users creates no session', async () => {
   await using harness = await Harness.start()
   assert.equal((await harness.json('POST', '/v1/sessions'))['code'], 'USER_NOT_FOUND')
 })
+
+test('Of two concurrent requests that must not replace a user, one fails (slow)', async () => {
+  await using harness = await Harness.start()
+  const root = clientOf(harness, `Bearer ${harness.users.add('root', 'admin').secret}`)
+  const add = (role: string) => root('PUT', '/v1/users/ops', { role, password, replace: false })
+  const responses = await Promise.all([add('monitor'), add('admin')])
+  assert.deepEqual(responses.map(({ httpStatus }) => httpStatus).sort(), [201, 409])
+  assert.equal(harness.users.find('ops')?.role, responses.find(({ httpStatus }) => httpStatus === 201)!['role'])
+})

@@ -1,0 +1,56 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { FakeServer } from '../../client/fake-server.ts'
+import { ServerProcess } from '../../process/server-process.ts'
+import { temporaryDirectory } from '../../support/temporary-directory.ts'
+import { succeed, sunwise } from '../run-command.ts'
+
+test('user add replaces a user only with a flag, and a user that is added again has no old logins (slow)', async (t) => {
+  const directory = temporaryDirectory(t)
+  await using server = await ServerProcess.start(directory, { flags: ['--shards', '1'] })
+  const local = `--data-dir ${directory} --timeout 30s`
+  await succeed(`user add root --role admin ${local}`, 'open sesame')
+  await succeed(`user add ops --role monitor ${local}`, 'first sesame')
+  const { id, token } = JSON.parse((await succeed(`token create ops -o json ${local}`)).output)
+  const send = async (method: string, path: string, authorization: string) =>
+    JSON.parse(`${(await server.request(method, path, undefined, { authorization })).body}`)
+  const { session } = await send('POST', '/v1/sessions', `Basic ${btoa('ops:first sesame')}`)
+  const roles = (): Promise<unknown[]> =>
+    Promise.all([token, session].map(async (secret) => (await send('GET', '/v1/me', `Bearer ${secret}`)).role))
+
+  const refused = await sunwise(`user add ops --role admin ${local}`, 'second sesame')
+  assert.match(refused.errors, /it exists already.*--replace.*CONFLICT/s)
+  assert.deepEqual(await roles(), ['monitor', 'monitor'])
+
+  const replace = `user add ops --role admin --replace ${local}`
+  assert.match((await succeed(replace, 'second sesame')).errors, new RegExp(`tokens have the new rights too: ${id}`))
+  assert.deepEqual(await roles(), ['admin', undefined])
+  assert.equal((await succeed(replace, 'second sesame')).errors, 'user ops changed\n')
+
+  await succeed(`user remove ops ${local}`)
+  await succeed(`user add ops --role admin ${local}`, 'first sesame')
+  assert.deepEqual(await roles(), [undefined, undefined])
+})
+
+test('user add notices a name that is taken meanwhile, also at a node that does not know the condition', async () => {
+  await using server = await FakeServer.start()
+  const state = { isOld: true, isRaced: false, users: [] as object[], puts: 0 }
+  server.intercept = ({ method, body }, response) => {
+    if (method === 'GET') return Boolean(response.end(JSON.stringify({ users: state.users })))
+    if (state.isRaced) state.users = [{ name: 'ops', role: 'monitor', buckets: null }]
+    if (JSON.parse(`${body}`).replace === false) {
+      if (state.isOld) FakeServer.problem(response, 'UNPROCESSABLE', { property: 'replace' })
+      else FakeServer.problem(response, 'CONFLICT', { refused: 'USER_EXISTS' })
+      return true
+    }
+    state.puts++
+    return Boolean(response.writeHead(201).end('{"unconfirmed":[]}'))
+  }
+  const add = () => sunwise('user add ops --role admin', 'open sesame', { SUNWISE_ENDPOINT: server.origin })
+  assert.equal((await add()).errors, 'user ops added\n')
+  for (const isOld of [true, false]) {
+    Object.assign(state, { isOld, isRaced: true, users: [] })
+    assert.match((await add()).errors, /it exists already.*--replace/)
+  }
+  assert.equal(state.puts, 1)
+})
