@@ -5,7 +5,7 @@
  *     backup-000001/
  *       backup.sunwise        the stream of backup-format.ts
  *       inventory             of a full backup that increments may build on
- *       damaged               an empty file, from a check that finds damage until one that finds none
+ *       damaged               the time of the backup, from a check that finds damage until one that finds none
  *     backup-000002/
  *       backup.sunwise        an increment
  *       needs-backup-000001   an empty file, which keeps that full backup from being removed
@@ -23,7 +23,7 @@
  * and keeps backup 1. Increments are removed before their full backup, so a kill leaves none alone.
  */
 import { randomBytes } from 'node:crypto'
-import { existsSync, lstatSync, readdirSync, statSync } from 'node:fs'
+import { existsSync, lstatSync, readdirSync, readFileSync, statSync } from 'node:fs'
 import { mkdir, rename, rm, utimes, writeFile } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
 import { reasonOf, SunwiseError } from '../../base/errors.ts'
@@ -83,10 +83,20 @@ function lacksFullBackup(file: string): SunwiseError {
   return new SunwiseError('BACKUP_CORRUPT', `Cannot use the backup "${file}": ${what}. ${advice}`)
 }
 
+/** A copy may have put another backup beside the mark. One that is empty or unreadable counts for any. */
+function isMarkedDamaged(file: string, { createdMs }: BackupHeader): boolean {
+  try {
+    return ['', String(createdMs)].includes(readFileSync(damageMarkOf(file), 'utf8'))
+  } catch {
+    return existsSync(damageMarkOf(file))
+  }
+}
+
 /** Returns each backup of a directory, oldest first. It reads only the two ends of each file. */
 export async function readBackups(directory: string): Promise<ListedBackup[]> {
   const backups: ListedBackup[] = []
   const numbersByChecksum = new Map<string, number>()
+  const marked = new Set<number>()
   for (const number of backupNumbers(directory)) {
     const file = fileOf(directory, number)
     let header: BackupHeader | undefined
@@ -97,7 +107,8 @@ export async function readBackups(directory: string): Promise<ListedBackup[]> {
       const full = header.base === undefined ? number : numbersByChecksum.get(header.base)
       if (full === undefined) throw lacksFullBackup(file)
       numbersByChecksum.set(manifest.checksum, number)
-      const damagedNumber = [number, full].find((each) => existsSync(damageMarkOf(fileOf(directory, each))))
+      if (isMarkedDamaged(file, header)) marked.add(number)
+      const damagedNumber = [number, full].find((each) => marked.has(each))
       backups.push({ number, storeId: header.storeId, createdMs: header.createdMs, full, manifest, damagedNumber })
     } catch (error) {
       if (wasRemoved(directory, number)) continue
@@ -177,9 +188,10 @@ export async function completeBackup(part: string): Promise<number> {
 export async function recordCheck<Result>(file: string, check: Promise<Result>, note: Note): Promise<Result> {
   const mark = damageMarkOf(file)
   const record = async (isDamaged: boolean): Promise<void> => {
-    if (existsSync(mark) === isDamaged) return
+    if (!isDamaged && !existsSync(mark)) return
+    const time = isDamaged ? String((await readHeaderOf(file).catch(() => undefined))?.createdMs ?? '') : ''
     // The disk may be full or read-only, and the command matters more than the mark.
-    await (isDamaged ? writeFile(mark, '') : rm(mark, { force: true })).catch((cause: unknown) =>
+    await (isDamaged ? writeFile(mark, time) : rm(mark, { force: true })).catch((cause: unknown) =>
       note(`warning: "backup list" and --keep will not know the result of this check: ${reasonOf(cause)}`),
     )
   }

@@ -9,6 +9,7 @@ import {
   readBackups,
   removeBackup,
 } from './backup-directory.ts'
+import { listingOf } from './backup-summary.ts'
 
 export type Retention = {
   readonly keep: number
@@ -49,7 +50,7 @@ function surplusOf(directory: string, backups: readonly ListedBackup[], retentio
   const { keep, storeId } = retention
   const usable = backups
     .filter((backup) => 'manifest' in backup)
-    .filter((backup) => backup.storeId === storeId && backup.damagedNumber === undefined)
+    .filter((backup) => backup.storeId === storeId && listingOf(backup).isGood)
   if (usable.length < keep) return []
   const byNumber = usable.slice(-keep)
   const byTime = usable.toSorted((a, b) => a.manifest.createdMs - b.manifest.createdMs).slice(-keep)

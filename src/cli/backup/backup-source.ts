@@ -2,14 +2,13 @@
 import { existsSync, statSync } from 'node:fs'
 import { SunwiseError } from '../../base/errors.ts'
 import { shellWord } from '../../base/suggestion.ts'
-import { hasRestoreMark } from '../../model/restore-mark.ts'
 import { existsReadable } from '../../node/data-directory/directory-access.ts'
 import { type CommandContext, parsedOption, textOption } from '../command-context.ts'
 import { integerFrom } from '../settings.ts'
 import { fileIn, fileOf, type ListedBackup, readBackups, recordedFullOf } from './backup-directory.ts'
 import { isDamage } from './backup-frame-reader.ts'
 import { BackupReader, readHeaderOf } from './backup-reader.ts'
-import { listingOf } from './backup-summary.ts'
+import { isOfUnfinishedRestore, listingOf } from './backup-summary.ts'
 
 export type BackupSource = {
   /** Only a backup in a directory has one. */
@@ -54,7 +53,7 @@ function doubtAbout(backups: readonly ListedBackup[], newest: ListedBackup): str
   if (new Set(backups.flatMap(({ storeId }) => storeId ?? [])).size > 1) return 'it has backups of several stores'
   if (last.createdMs !== undefined && newest !== last)
     return `backup ${last.number} has the highest number, but backup ${newest.number} has the latest time`
-  if ('manifest' in last && hasRestoreMark(last.manifest.buckets.map(({ settings }) => settings)))
+  if ('manifest' in last && isOfUnfinishedRestore(last.manifest))
     return `backup ${last.number} was made during an unfinished restore`
   return undefined
 }

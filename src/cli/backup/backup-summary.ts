@@ -1,4 +1,5 @@
 /** Describes a backup in a line of text, and in the fields of `--output json`. */
+import { hasRestoreMark } from '../../model/restore-mark.ts'
 import { counted, formatBytes } from '../quantity.ts'
 import type { ListedBackup } from './backup-directory.ts'
 import { type Manifest, type ReadLevel, readLevels } from './backup-format.ts'
@@ -28,13 +29,19 @@ export const lowestLevelOf = ({ buckets }: Manifest): ReadLevel =>
 export const staleBucketsOf = ({ buckets }: Manifest): string[] =>
   buckets.flatMap(({ isStale, settings }) => (isStale ? settings.name : []))
 
+/** Whether the store was only half restored. An earlier release backs up such a store like any other. */
+export const isOfUnfinishedRestore = ({ buckets }: Manifest): boolean =>
+  hasRestoreMark(buckets.map(({ settings }) => settings))
+
+export const unfinishedRestoreText = 'was made during an unfinished restore, so it may lack keys'
+
 const replicasText: Readonly<Record<ReadLevel, string>> = {
   all: 'all replicas',
   each: 'a majority',
   quorum: 'a majority of one site',
 }
 
-/** Returns what `backup list` shows of a backup. `isGood` is false if it is known that it cannot be restored. */
+/** Returns what `backup list` shows of a backup. `isGood` is false if it is known not to restore a whole store. */
 export function listingOf(backup: ListedBackup): { fields: Record<string, unknown>; line: string; isGood: boolean } {
   const { number } = backup
   if ('error' in backup) {
@@ -45,7 +52,16 @@ export function listingOf(backup: ListedBackup): { fields: Record<string, unknow
   const { fields, text } = summaryOf(number, backup.manifest, backup.full)
   const stale = fields.stale.length > 0 ? '; strong buckets may be old' : ''
   const line = `${number}  ${fields.created}  ${text}  read from ${replicasText[fields.read]}${stale}`
-  if (damagedNumber === undefined) return { fields, line, isGood: true }
-  const error = `cannot be restored, because a check has found ${damagedNumber === number ? 'it' : 'its full backup'} damaged`
-  return { fields: { ...fields, error, code: 'BACKUP_CORRUPT' }, line: `${line}; ${error}`, isGood: false }
+  const bad = (code: string, error: string) => ({
+    fields: { ...fields, error, code },
+    line: `${line}; ${error}`,
+    isGood: false,
+  })
+  if (damagedNumber !== undefined) {
+    const what = damagedNumber === number ? 'it' : 'its full backup'
+    return bad('BACKUP_CORRUPT', `cannot be restored, because a check has found ${what} damaged`)
+  }
+  return isOfUnfinishedRestore(backup.manifest)
+    ? bad('CONFLICT', unfinishedRestoreText)
+    : { fields, line, isGood: true }
 }

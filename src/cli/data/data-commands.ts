@@ -29,6 +29,7 @@ import { parseTimeMs } from '../quantity.ts'
 import { integerFrom } from '../settings.ts'
 import { jsonText, lineText, note, print } from '../terminal.ts'
 import { degradedWarner } from './degraded-warning.ts'
+import { printFailureLine } from './failure-line.ts'
 import { decodeBase64 } from './import-record.ts'
 
 /** Node puts U+FFFD in arguments for bytes that are not UTF-8. The original bytes are then unknown. */
@@ -312,6 +313,11 @@ export async function listCommand(context: CommandContext, prefix?: string): Pro
       if (!(await lines.flush())) return
       note(context.terminal, `${lineText(key)} has ${stored.length} siblings; this is the winner, get --all shows all`)
     }
+  } catch (error) {
+    await lines.flush()
+    // `import` reads such a list, and must not take a part of it for the whole.
+    if (values && context.output === 'json') await printFailureLine(context.terminal, error)
+    throw error
   } finally {
     await lines.flush()
   }

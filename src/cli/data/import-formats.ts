@@ -84,6 +84,15 @@ type FormatOptions = Pick<FileOptions, 'key' | 'ttlMs' | 'ttlField'>
 
 const entriesPerChunk = 1000
 
+const errorField = /^(errors?|error_description|message|code|status|statusCode|details?|__type)$/i
+
+/** Whether an object is the response of a server that has refused a request: RFC 9457, or the usual fields alone. */
+function isLikeError(members: Members): boolean {
+  const names = Object.keys(members)
+  if ('title' in members && typeof members['status'] === 'number') return members['status'] >= 400
+  return names.some((name) => /^(error|message|detail)/i.test(name)) && names.every((name) => errorField.test(name))
+}
+
 export class ImportFormat {
   readonly #options: FormatOptions
   #convert: Converter | undefined
@@ -111,6 +120,11 @@ export class ImportFormat {
     const record = this.#convert === undefined ? parseJsonRecord(bytes) : ''
     if (typeof record === 'string' || isLikeRecord(record.members) || this.#converterFor(record.members))
       return undefined
+    if (isLikeError(record.members)) {
+      const advice =
+        'Check the command that has written it. To store these members, give each a record with key and value'
+      throw new SunwiseError('BAD_REQUEST', `Cannot import what looks like an error: ${quote(record.text)}. ${advice}`)
+    }
     this.#warnings = () => [
       "the input is one JSON object, so each member is a key. To store it whole, add --key '<NAME>'",
     ]

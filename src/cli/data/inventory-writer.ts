@@ -25,7 +25,7 @@ import {
   inventoryPreamble,
 } from './inventory-format.ts'
 import { beginsLikeInventory } from './inventory-reader.ts'
-import { checkOwnPart, partOf, removeOwnPart } from './part-file.ts'
+import { checkOwnPart, partOf, removeOwnPart, replacedFileOf } from './part-file.ts'
 
 /** `lastBlocks` has the earlier offsets of the partitions that have got blocks since the mark. */
 type Mark = { readonly bytes: number; readonly checksum: Hash; readonly lastBlocks: Map<number, number> }
@@ -42,11 +42,12 @@ export class InventoryWriter {
   #checksum = createHash('sha256')
   #mark: Mark | undefined
 
-  /** @throws BAD_CONFIG if `file` exists, and is something else than an inventory, or has no directory */
-  constructor(file: string) {
+  /** @throws BAD_CONFIG if `path` exists, and is something else than an inventory, or has no directory */
+  constructor(path: string) {
+    const file = replacedFileOf(path)
     const existing = statSync(file, { throwIfNoEntry: false })
     // `mktemp` leaves an empty file.
-    if (existing !== undefined && !(existing.isFile() && (existing.size === 0 || beginsLikeInventory(file)))) {
+    if (existing !== undefined && existing.size > 0 && !beginsLikeInventory(file)) {
       const message = `Cannot write the inventory "${file}": it would replace something else. Choose another name`
       throw new SunwiseError('BAD_CONFIG', message)
     }

@@ -80,7 +80,7 @@ const byteRows: readonly Row[] = [
 /** For the decoded text. */
 const textRows: readonly Row[] = [
   {
-    signature: /^\s*\{\s*"header"\s*:\s*\{\s*"cluster_id"[^{}]*\}[^{[]*$/,
+    signature: /^\s*\{\s*"header"\s*:\s*\{\s*"(cluster_id|revision)"[^{}]*\}[^{[]*$/,
     name: 'a response of etcd without keys',
     advice: () => `To copy all keys, run: ${fromEtcd}`,
   },

@@ -1,7 +1,8 @@
 /** A second site copies the backups without deleting any, and so mixes those of an old and a new disk. */
 import assert from 'node:assert/strict'
-import { cpSync } from 'node:fs'
+import { cpSync, readFileSync, writeFileSync } from 'node:fs'
 import { type TestContext, test } from 'node:test'
+import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { succeed, sunwise } from '../run-command.ts'
 import { shiftableClock } from './backup-files.ts'
 import { startJob } from './backup-job.ts'
@@ -52,4 +53,17 @@ test('--keep spares the backups since the clock was set back, and still removes 
   shiftableClock(t)(-365)
   for (let count = 0; count < 4; count++) await job.create('--keep 2')
   assert.deepEqual(job.numbers(), [1, 2, 5, 6])
+})
+
+test('The mark of a damaged backup does not pass to another that is copied over it (slow)', async (t) => {
+  await using job = await startJob(t)
+  const newDisk = temporaryDirectory(t)
+  await job.create()
+  const bytes = readFileSync(job.fileOf(1))
+  writeFileSync(job.fileOf(1), bytes.with(20_000, bytes[20_000]! ^ 1))
+  await sunwise(`backup verify ${job.directory}`)
+  assert.equal((await sunwise(`backup list ${job.directory}`)).code, 1)
+  await succeed(`backup create ${newDisk}`, '', job.env)
+  cpSync(newDisk, job.directory, { recursive: true })
+  await succeed(`backup list ${job.directory}`)
 })

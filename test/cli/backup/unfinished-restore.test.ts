@@ -1,7 +1,12 @@
 import assert from 'node:assert/strict'
-import { readdirSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { mkdirSync, readdirSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
 import { test } from 'node:test'
+import { backupNumbers, fileOf } from '../../../src/cli/backup/backup-directory.ts'
+import { readHeaderOf, readManifest } from '../../../src/cli/backup/backup-reader.ts'
+import { BackupWriter } from '../../../src/cli/backup/backup-writer.ts'
+import { openFileSink } from '../../../src/cli/data/exporter.ts'
+import { restoreMarkBucket } from '../../../src/model/restore-mark.ts'
 import { FakeServer } from '../../client/fake-server.ts'
 import { ServerProcess } from '../../process/server-process.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
@@ -33,6 +38,8 @@ test('A store with an unfinished restore refuses backups and exports, also after
   const copies = [`backup create ${root}/backups`, 'backup create -', `export ${root}/all --bucket default`]
   for (const line of copies) assert.match((await sunwise(line, '', env)).errors, refusal)
   assert.deepEqual(readdirSync(root), ['data'])
+  const status = await sunwise('status', '', env)
+  assert.deepEqual([status.code > 0, /a restore is running or was interrupted/i.test(status.output)], [true, true])
   // The command of an earlier release asks for the rows at once.
   const scan = await fetch(`${env.SUNWISE_ENDPOINT}/v1/rows/default`)
   assert.match(((await scan.json()) as { detail: string }).detail, refusal)
@@ -79,4 +86,27 @@ test('backup export never prints nothing, and ends a failed output with a line t
   job.values.clear()
   await job.create()
   assert.equal((await succeed(`backup export ${job.directory} default`)).output, '\n')
+})
+
+test('A backup that an earlier release has made of half a store is named, and --keep does not count it (slow)', async (t) => {
+  await using job = await startJob(t)
+  await job.create()
+  const header = { createdMs: Date.now(), storeId: (await readHeaderOf(fileOf(job.directory, 1))).storeId }
+  const [whole] = (await readManifest(fileOf(job.directory, 1))).buckets
+  const mark = { ...whole!, settings: { ...whole!.settings, name: restoreMarkBucket }, records: 0, bytes: 0 }
+  mkdirSync(dirname(fileOf(job.directory, 2)))
+  const writer = await BackupWriter.begin(await openFileSink(fileOf(job.directory, 2)), {
+    ...header,
+    replicationFactor: 3,
+    hasUsers: false,
+    buckets: [mark.settings],
+  })
+  await (await writer.beginBucket(mark.settings)).complete()
+  await writer.end({ buckets: [{ ...mark, largestValueBytes: 0 }], users: [], tokens: [] })
+
+  const listed = await sunwise(`backup list ${job.directory}`)
+  assert.deepEqual([listed.code, /^2 .*unfinished restore/m.test(listed.output)], [1, true])
+  assert.match((await sunwise(`backup verify ${job.directory}`)).errors, /warning: .*unfinished restore/)
+  await succeed(`backup create ${job.directory} --keep 2`, '', job.env)
+  assert.deepEqual(backupNumbers(job.directory), [1, 2, 3])
 })

@@ -1,7 +1,8 @@
 /** What `export` leaves behind when its bucket is empty, or when it fails. */
 import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
 import { hash } from 'node:crypto'
-import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { lstatSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { u32Bytes } from '../../../src/base/bytes.ts'
@@ -73,6 +74,46 @@ test('An export to a pipe that fails or is interrupted ends with a line that imp
     assert.equal(imported.code, 1)
     assert.match(imported.errors, /the export has failed here/)
   }
+})
+
+test('An export and its inventory go where a link points, and replace no named pipe (slow)', async (t) => {
+  await using member = await startMember(2)
+  const directory = temporaryDirectory(t)
+  mkdirSync(join(directory, 'disk'))
+  for (const name of ['out', 'inventory']) symlinkSync(join('disk', name), join(directory, name))
+  // The targets do not exist on the first night.
+  for (const lines of [2, 1]) {
+    await succeed(`export ${directory}/out --inventory ${directory}/inventory`, '', member.env)
+    assert.equal(readFileSync(join(directory, 'disk/out'), 'utf8').split('\n').length, lines + 1)
+    assert.deepEqual(readdirSync(join(directory, 'disk')), ['inventory', 'out'])
+    member.values.delete('k0')
+  }
+  const pipe = join(directory, 'pipe')
+  execFileSync('mkfifo', [pipe])
+  assert.match((await sunwise(`export ${pipe}`, '', member.env)).errors, /something else than a regular file/)
+  assert.ok(lstatSync(pipe).isFIFO())
+})
+
+test('A list of values that fails ends with a line that import refuses (slow)', async () => {
+  await using member = await startMember(2)
+  member.onData = (_, response) => Boolean(FakeServer.problem(response, 'TABLE_CORRUPT'))
+  const { code, output } = await sunwise('list --values -o json', '', member.env)
+  assert.notEqual(code, 0)
+  assert.match((await run(output)).errors, /the export has failed here/)
+})
+
+test('The response of a server that has refused a request is not imported as keys (slow)', async () => {
+  for (const response of [
+    { type: 'about:blank', title: 'Not found', status: 404, instance: '/keys' },
+    { error: 'Unauthorized' },
+    { __type: 'ResourceNotFoundException', message: 'No such table' },
+    { header: { revision: 1 }, count: 9 },
+  ]) {
+    const { code, errors } = await run(JSON.stringify(response))
+    assert.notEqual(code, 0)
+    assert.match(errors, /looks like an error|response of etcd without keys/)
+  }
+  await assertImports('{"error":"Fehler","warning":"Warnung"}', { error: 'Fehler', warning: 'Warnung' })
 })
 
 /** Rewrites an inventory as version 1, which names no store. */

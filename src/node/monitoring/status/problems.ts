@@ -2,6 +2,7 @@
 import { formatDurationMs } from '../../../base/duration.ts'
 import { removedAdvice } from '../../../base/events.ts'
 import type { NodeHealing, Problem } from '../../../cluster/status.ts'
+import { clearRestoreMarkCommand } from '../../../model/restore-mark.ts'
 import { slownessText, slowResourceOf } from './slowness.ts'
 
 type Wording = {
@@ -163,6 +164,11 @@ const wordings = {
     severity: 'warning',
     message: () => 'the r or w of a bucket is higher than its number of replicas',
     advice: 'Add nodes, or set r and w of that bucket to quorum',
+  },
+  restoreUnfinished: {
+    severity: 'warning',
+    message: () => 'a restore is running or was interrupted, so keys may be missing, and backups are refused',
+    advice: `Let it finish, or repeat it. To accept the store as it is: ${clearRestoreMarkCommand}`,
   },
   damage: {
     severity: 'warning',

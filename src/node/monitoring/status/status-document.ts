@@ -94,6 +94,7 @@ const harmless: readonly ProblemKind[] = [
   'evicted',
   'handshakeRefused',
   'barred',
+  'restoreUnfinished',
   'siteLags',
   'certificateExpires',
   'memoryLow',

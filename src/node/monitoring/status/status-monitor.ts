@@ -23,6 +23,7 @@ import {
 import type { Clock } from '../../../env.ts'
 import { defaultSiteName } from '../../../model/names.ts'
 import type { Requester } from '../../../model/requests.ts'
+import { hasRestoreMark } from '../../../model/restore-mark.ts'
 import { shardOfPartition } from '../../../model/slots.ts'
 import { HostClock } from '../../../os/clock.ts'
 import { build } from '../../../os/version.ts'
@@ -125,6 +126,7 @@ const unwarned: readonly ProblemKind[] = [
   'forgotten',
   'down',
   'unreplaced',
+  'restoreUnfinished',
   'handshakeRefused',
   'requestsFail',
 ]
@@ -223,7 +225,8 @@ export class StatusMonitor {
     const shown = (node: NodeView) =>
       caller === undefined || caller.may('admin') ? node : withoutSecrets(node, caller)
     const [nodes, refused] = [view.nodes.map(shown), (view.refused ?? []).map(shown)]
-    return { ...statusDocument({ ...view, nodes, refused, buckets }, this.#nowMs), ...devLink }
+    const findings = [...view.findings, ...this.#findings.filter(({ kind }) => kind === 'restoreUnfinished')]
+    return { ...statusDocument({ ...view, nodes, refused, buckets, findings }, this.#nowMs), ...devLink }
   }
 
   /** Returns the impacts on the clients of this site, as far as this node knows without asking. */
@@ -323,8 +326,9 @@ export class StatusMonitor {
       },
     ]
     const found = own.flatMap((finding) => (finding === false ? [] : { ...finding, node: this.name }))
+    const ofStore: Finding[] = hasRestoreMark(this.#options.buckets()) ? [{ kind: 'restoreUnfinished' }] : []
     const [before, nowMs] = [this.#findings, this.#nowMs]
-    this.#findings = worstFirst(dated([...found, ...(this.#member?.findings() ?? [])], before, nowMs))
+    this.#findings = worstFirst(dated([...found, ...ofStore, ...(this.#member?.findings() ?? [])], before, nowMs))
     if (before.length + this.#findings.length > 0)
       this.#publish(before.map(withoutTag), this.#findings.map(withoutTag), nowMs)
   }
