@@ -189,11 +189,11 @@ export const ClusterLimits = {
   healAfterMsDefault: 10 * 60_000,
   healAfterMsMin: 10_000,
   healAfterMsMax: 30 * 86_400_000,
-  /** Time after its eviction in which a node rejoins by itself. The cluster then forgets it. */
+  /** Time in which an evicted or removed node may return with its data. The cluster then forgets it. */
   rejoinMsMax: 86_400_000,
-  /** Evicted nodes that the cluster remembers. Beyond that, it forgets the earliest. */
+  /** Evicted nodes that the cluster remembers, and likewise removed ones with data. Beyond that, it forgets the earliest. */
   evictedNodesMax: 256,
-  /** Removed nodes that may still hand over their data. Beyond that, the cluster forgets the earliest. */
+  /** Removed nodes that have handed over their data, and may forward requests. Beyond that, the cluster forgets the earliest. */
   removedNodesMax: 1000,
   /** Buckets of a cluster. Creating one more is 409 TOO_MANY_BUCKETS. */
   bucketsMax: 1000,

@@ -238,9 +238,11 @@ const limitTexts: { readonly [Name in LimitName]?: string } = {
   clusterMembersMax: 'Members of a cluster',
   healAfterMsMin: 'Shortest time for `sunwise cluster heal-after`',
   healAfterMsMax: 'The longest',
-  rejoinMsMax: 'Time in which an evicted node [rejoins by itself](../operations/healing.md#when-the-node-returns)',
-  evictedNodesMax: 'Evicted nodes that a cluster remembers. It forgets the earliest',
-  removedNodesMax: 'The same for removed nodes',
+  rejoinMsMax:
+    'Time in which an evicted or removed node may [return with its data](../operations/healing.md#when-the-node-returns)',
+  evictedNodesMax:
+    'Evicted nodes that a cluster remembers, and likewise removed ones with data. It forgets the earliest',
+  removedNodesMax: 'The same for removed nodes that have handed over their data',
   zoneBytesMax: 'Length of the name of a zone',
   memberNameBytesMax: 'Length of the name of a node',
   countedKeysMax: 'Keys that `DBSIZE` counts exactly. For a larger database, it returns an estimate',

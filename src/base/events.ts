@@ -216,7 +216,7 @@ export const EventTable = {
     (_: None) => `this node was evicted while it was down; ${removedAdvice.evicted}`,
   ),
   'node.forgotten': error(
-    'the node was evicted so long ago that an operator must decide about its data',
+    'the node has left so long ago that an operator must decide about its data',
     (f: { nodeId: string }) => `this node was away for too long; ${removedAdvice.forgotten(f.nodeId)}`,
   ),
   'node.handedOver': info('a removed node can be stopped', (_: None) => removedAdvice.handedOver),

@@ -11,6 +11,7 @@
  */
 import { SunwiseError } from '../base/errors.ts'
 import { versionsText } from '../cluster/cluster-version.ts'
+import { keepsTombstonesForRemoved } from '../cluster/topology/former-members.ts'
 import type { ChangeDone, TopologyChange } from '../cluster/topology/proposals.ts'
 import {
   errorOfRefusal,
@@ -79,7 +80,9 @@ export function upgradeCluster(member: UpgradingMember, request: UpgradeRequest,
       if (before.clusterVersion >= target) return refusal('NO_CHANGE', 'The cluster has this version already')
       // This also finds a node that has joined since the first step, which may run an old release.
       const unprepared = unpreparedIn(before)
-      if (unprepared.length === 0) return nextOf(before, { clusterVersion: target })
+      // From version 2 on, `removed` has only nodes without data. Those of version 1 may have some.
+      const removed = keepsTombstonesForRemoved(before) ? before.removed : []
+      if (unprepared.length === 0) return nextOf(before, { clusterVersion: target, removed })
       return refusal('NOT_PREPARED', `${namesOf(unprepared)} did not confirm version ${target}`)
     }
     member.requestChange(

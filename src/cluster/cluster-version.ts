@@ -38,6 +38,8 @@ export const firstVersionWith = {
   atomicMset: 2,
   /** A restore keeps fencing tokens growing, and a backup has `heal-after` and the sites. */
   restoredSettings: 2,
+  /** The cluster keeps its tombstones for a removed node. */
+  removedWithData: 2,
 } as const
 
 /** What changes for clients when a version becomes active. */

@@ -5,12 +5,12 @@
  */
 
 import { SunwiseError } from '../base/errors.ts'
-import { standingOf } from '../cluster/topology/former-members.ts'
 import type { TopologyLog } from '../cluster/topology/topology-log.ts'
 import { ReceivedPacket } from '../engine/frames/packet.ts'
 import { RequestFrame } from '../engine/frames/request-frame.ts'
 import type { Clock } from '../env.ts'
 import type { ClusterPeers } from './cluster-peers.ts'
+import type { Forgetter } from './healing/forgetter.ts'
 import {
   decodePartitionMessage,
   encodePartitionMessage,
@@ -34,6 +34,7 @@ export type DataChannelOptions = {
   readonly clock: Clock
   readonly peers: ClusterPeers
   readonly topologyLog: TopologyLog
+  readonly forgetter: Forgetter
   readonly requestServer: PeerRequestServer
   readonly replicaServer: ReplicaServer
   /** Returns undefined while no topology is in use. */
@@ -110,8 +111,7 @@ export class DataChannel {
     // not asked it yet.
     const isMember = network.members.has(from.nodeId)
     if (isAhead && !isMember) return false
-    // The tombstones that defeat the data of a forgotten node may be gone.
-    if (!isMember && standingOf(topology, from.nodeId) === 'unknown') return false
+    if (!isMember && this.#options.forgetter.refusesDataOf(topology, from.nodeId)) return false
     return !isChecking && rollback.admits(from.nodeId) && clockSync.admits(from.nodeId)
   }
 

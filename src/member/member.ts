@@ -21,6 +21,7 @@ import { type Confirm, ConfirmCall } from '../cluster/bulk/confirm.ts'
 import { ClusterPeers } from '../cluster/cluster-peers.ts'
 import { QuorumList } from '../cluster/coordinator/quorum-list.ts'
 import { DataChannel } from '../cluster/data-channel.ts'
+import { Forgetter } from '../cluster/healing/forgetter.ts'
 import { Healer } from '../cluster/healing/healer.ts'
 import { nodesIn } from '../cluster/masks.ts'
 import { Repair } from '../cluster/repair/repair.ts'
@@ -203,10 +204,12 @@ export class ClusterMember {
       links: { oldestMsOf: (site) => this.coordinator.siteLinks.oldestMsOf(site) },
     })
     const { hints, replicaManager, transfers } = this.repair
+    const forgetter = new Forgetter(reachability, this.topologyLog.topology)
     this.healer = new Healer({
       ...options,
       self,
       reachability,
+      forgetter,
       topology: () => replicaMap().topology,
       gather: (done) => this.gather({}, done),
       change: (apply, done) => this.change(apply, done),
@@ -283,6 +286,7 @@ export class ClusterMember {
     })
     this.#data = new DataChannel({
       clock,
+      forgetter,
       requestServer,
       replicaServer,
       peers: this.peers,
@@ -636,9 +640,9 @@ export class ClusterMember {
     this.repair.transfers.adopt(topology)
     this.#publishReplicaMap()
     this.notifications.adopt(topology, before)
-    for (const { nodeId } of before?.members ?? []) {
-      if (!network.members.has(nodeId) && nodeId !== this.#options.nodeId) membership.forget(nodeId)
-    }
+    // Gossip goes on observing a node that has left but runs, because it may still hand over data.
+    for (const { nodeId } of before?.members ?? [])
+      if (!network.members.has(nodeId) && !reachability.isAlive(nodeId)) membership.forget(nodeId)
     this.#options.adopted?.(topology)
   }
 }

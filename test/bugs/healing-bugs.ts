@@ -5,6 +5,11 @@ import { withOptions } from './inject.ts'
 
 const decision = 'src/cluster/healing/decision.ts'
 const healer = 'src/cluster/healing/healer.ts'
+const forgetter = 'src/cluster/healing/forgetter.ts'
+const removal = (name: string) => ({
+  file: 'test/sim/cluster/healing/removed-nodes.test.ts',
+  name: `Removed nodes: ${name}`,
+})
 const story = (name: string) => ({
   file: 'test/sim/cluster/healing/unattended-run.test.ts',
   name: `Healing: the story ${name} ends well without an operator`,
@@ -80,10 +85,38 @@ export const bugs: readonly Bug[] = [
     name: 'accepts the data of a forgotten node',
     patch: {
       file: 'src/cluster/data-channel.ts',
-      find: "standingOf(topology, from.nodeId) === 'unknown'",
+      find: 'this.#options.forgetter.refusesDataOf(topology, from.nodeId)',
       replace: 'false',
     },
     test: story('isForgotten'),
+  },
+  {
+    name: 'keeps no tombstones for a removed node',
+    patch: {
+      file: 'src/cluster/topology/former-members.ts',
+      find: '...removedWithData.map(({ nodeId, downAtMs })',
+      replace: '...removedWithData.slice(0, 0).map(({ nodeId, downAtMs })',
+    },
+    test: story('removedReturns'),
+  },
+  {
+    name: 'purges tombstones in a partition that it holds alone, while a removed node may return',
+    patch: {
+      file: 'src/cluster/repair/partition-replica.ts',
+      find: ' || topology.removedWithData.length > 0',
+      replace: '',
+    },
+    test: removal('no deleted key returns with one of 5 that were removed from 6'),
+  },
+  {
+    name: 'remembers a removed node for which cluster version 1 keeps no tombstones',
+    patch: { file: forgetter, find: '...overdue, ...unprotected', replace: '...overdue' },
+    test: removal('cluster version 1 forgets a node that is down, until an operator accepts its data'),
+  },
+  {
+    name: 'accepts the data of a node that an earlier release has removed',
+    patch: { file: forgetter, find: ' || this.#listedSinceStart(topology).includes(nodeId)', replace: '' },
+    test: removal('the data of one that an earlier release has removed waits, even if all start together'),
   },
   {
     name: 'lets a node rejoin that an operator has removed',

@@ -95,7 +95,8 @@ test('Format of topologies: the encodings of a topology and a delta, and the dig
 })
 
 test('Format of topologies in cluster version 2: the encodings and the digest are fixed', (t) => {
-  const [before, after] = [created(2), { ...goldenTopology(), clusterVersion: 2, redisBucket: 'db0' }]
+  const removedWithData = [{ nodeId: '00000000000000b1', downAtMs: 9 }, { nodeId: '00000000000000b2' }]
+  const [before, after] = [created(2), { ...goldenTopology(), clusterVersion: 2, redisBucket: 'db0', removedWithData }]
   const [whole, delta] = [encodeTopology(after), encodeDelta(before, digestOf(before), after, digestOf(after))]
   t.assert.snapshot({ whole: toHex(whole), delta: toHex(delta), digest: digestOf(after) })
   assert.deepEqual([applyDelta(before, digestOf(before), delta), decodeTopology(whole)], [after, after])

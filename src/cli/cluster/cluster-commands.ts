@@ -30,9 +30,15 @@ function membersTable(members: readonly Row[]): string {
   return textTable(['name', 'id', 'address', ...place, 'weight', 'state', 'is', 'votes', 'partitions'], rows)
 }
 
+const timeText = (timeMs: unknown): string => `${new Date(Number(timeMs)).toISOString().slice(0, 19)}Z`
+
 function rejoinText({ name, nodeId, rejoinsUntilMs }: Row): string {
-  const until = `${new Date(Number(rejoinsUntilMs)).toISOString().slice(0, 19)}Z`
-  return `${name ?? nodeId} was evicted, and may return until ${until}\n`
+  return `${name ?? nodeId} was evicted, and may return until ${timeText(rejoinsUntilMs)}\n`
+}
+
+function handOverText({ nodeId, awaitedUntilMs }: Row): string {
+  if (awaitedUntilMs === undefined) return `${nodeId} was removed, and is handing over its data\n`
+  return `${nodeId} was removed, and may hand over its data until ${timeText(awaitedUntilMs)}\n`
 }
 
 /** Shows the members, and the waiting and evicted nodes. */
@@ -44,8 +50,9 @@ export async function clusterMembersCommand(context: CommandContext): Promise<vo
   const others = nonMembersOf(document).map((node) => ({ ...node, partitions: 0 }))
   await show(context, document, () => {
     const setting = `heal-after ${formatDurationOrOff(Number(document['healAfterMs']))}\n`
-    const evicted = rowsOf(document, 'evicted').map(rejoinText).join('')
-    return `${membersTable([...members, ...others])}\n${setting}${evicted}${blockedText(document)}`
+    const removed = (document['removed'] ?? []) as readonly Row[]
+    const former = [...rowsOf(document, 'evicted').map(rejoinText), ...removed.map(handOverText)]
+    return `${membersTable([...members, ...others])}\n${setting}${former.join('')}${blockedText(document)}`
   })
 }
 

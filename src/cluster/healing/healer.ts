@@ -17,7 +17,6 @@ import type { PauseMonitor } from '../../base/pause-monitor.ts'
 import type { Clock, Logger } from '../../env.ts'
 import type { Reachability } from '../membership/reachability.ts'
 import type { GatheredReports } from '../reports.ts'
-import { forgetEvicted } from '../topology/evictions.ts'
 import { withNames } from '../topology/member-names.ts'
 import { isDriver } from '../topology/move-driver.ts'
 import type { ChangeDone, TopologyChange } from '../topology/proposals.ts'
@@ -35,6 +34,7 @@ import {
   reportsAgeMsMax,
   type Silence,
 } from './decision.ts'
+import type { Forgetter } from './forgetter.ts'
 import type { HealingReport, Outlook } from './healing-report.ts'
 
 export type HealerOptions = {
@@ -44,6 +44,7 @@ export type HealerOptions = {
   readonly logger: Logger
   readonly topology: () => Topology
   readonly reachability: Pick<Reachability, 'isAlive' | 'heardAgoMs'>
+  readonly forgetter: Forgetter
   /** Collects the reports of the members that this node can reach. */
   readonly gather: (done: (reports: GatheredReports) => void) => void
   readonly change: (apply: TopologyChange, done: ChangeDone) => void
@@ -104,7 +105,7 @@ export class Healer {
 
   /** Requires a topology. */
   tick(): void {
-    const { self, pauses, clock } = this.#options
+    const { self, pauses } = this.#options
     const elapsedMs = pauses.awakeMs - this.#countedMs
     const topology = this.#options.topology()
     if (elapsedMs < stepMs && topology.members === this.#members) return
@@ -113,7 +114,8 @@ export class Healer {
     const reachesVoters = hasMajority(topology.voters, this.#isAlive)
     this.#count(topology, reachesVoters ? elapsedMs : 0)
     this.outlooks = undefined
-    if (!reachesVoters || !isDriver(topology, self, this.#isAlive)) return
+    if (!reachesVoters) return
+    if (!isDriver(topology, self, this.#isAlive)) return this.#forget(topology, false)
 
     const decide = (before: Topology): EvictionDecision => decideEvictions(before, this.#evidence)
     const { outlooks, changes } = decide(topology)
@@ -121,10 +123,15 @@ export class Healer {
     this.outlooks = outlooks
     if (outlooks.some(dependsOnReports)) this.#refreshReports()
     this.#log(topology, outlooks)
-    const forget: TopologyChange = (before) => forgetEvicted(before, clock.epochMs(), this.#isAlive)
     // The decision is made again when it is proposed, because another change may come first.
     if (changes.length > 0) this.#change((before) => changeMembers(before, decide(before).changes))
-    else if (!isRefusal(forget(topology))) this.#change(forget)
+    else this.#forget(topology, true)
+  }
+
+  #forget(topology: Topology, isDriver: boolean): void {
+    const { forgetter, clock } = this.#options
+    const apply: TopologyChange = (before) => forgetter.next(before, clock.epochMs(), isDriver)
+    if (!isRefusal(apply(topology))) this.#change(apply)
   }
 
   #count(topology: Topology, elapsedMs: number): void {

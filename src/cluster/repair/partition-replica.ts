@@ -68,7 +68,7 @@ export type ReplicaInputs = {
 }
 
 /** The part of a topology that concerns every replica. */
-export type TopologySummary = Pick<Topology, 'epoch' | 'members'>
+export type TopologySummary = Pick<Topology, 'epoch' | 'members' | 'removedWithData'>
 
 /**
  * How a dot set starts. `all`: it covers all data here. `nothing`: it is empty. `resync`: it is
@@ -171,7 +171,9 @@ export class PartitionReplica {
     if (!this.isHeld) this.#on('assigned')
     this.others = holders.filter((other) => other !== self)
     this.#isNew = !assignment.old.includes(self) && !readSet(assignment).includes(self)
-    if (!this.isAlone && !this.isTracked) this.initialDotSet = this.#chooseInitialDotSet()
+    // Without a dot set, the shard would purge tombstones that a removed node's data must still meet.
+    const isShared = !this.isAlone || topology.removedWithData.length > 0
+    if (isShared && !this.isTracked) this.initialDotSet = this.#chooseInitialDotSet()
     const work = this.isAlone ? [] : workOf(assignment, self, siteLookupOf(topology))
     // In `cleanUp`, the last stage of a move, the replicas that leave send their data. Before it,
     // the replicas that stay or arrive fetch theirs.

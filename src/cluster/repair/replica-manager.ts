@@ -110,7 +110,7 @@ export class ReplicaManager implements ComparedPartitions {
   }
 
   #select(): void {
-    this.#untracked = this.held.filter(({ initialDotSet }) => initialDotSet !== undefined)
+    this.#untracked = this.#replicas.filter(({ initialDotSet }) => initialDotSet !== undefined)
     this.#moving = this.held.filter(({ wanted }) => wanted !== undefined)
     this.leftOver = this.#replicas.filter((each) => !each.isHeld && each.state !== 'empty')
   }

@@ -14,8 +14,8 @@
  * A move continues without an old replica that is down. That node may have writes that no other
  * has, and hands them over when it returns. If the horizon had passed them by then, the tombstones
  * that defeat them might be purged. So after a partition has moved, its horizon waits until every
- * other member has reported that it has nothing left to hand over. A node that was evicted before
- * it could report that limits the horizon until it is forgotten (held-horizons.ts).
+ * other member has reported that it has nothing left to hand over. A node that has left before it
+ * could report that limits the horizon until it has handed over, or is forgotten (held-horizons.ts).
  *
  * A dot set has a gap if a write was replaced before it arrived, or if its message was lost.
  * Nothing behind the gap becomes stable, so the round requests an exchange (anti-entropy.ts), which
@@ -39,6 +39,7 @@ import { type ActorTable, counterOf, descends } from '../../model/versions/versi
 import type { LocalShards } from '../replica/local-shards.ts'
 import { attestedPartitionsMax } from '../replica/partition-messages.ts'
 import type { Replica } from '../replica/replica.ts'
+import type { FormerMembers } from '../topology/former-members.ts'
 import type { Topology } from '../topology/topology.ts'
 import { responseTimeoutMs } from './exchange.ts'
 import { HeldHorizons } from './held-horizons.ts'
@@ -50,7 +51,7 @@ export type StabilityRoundsOptions = {
   readonly replicas: { of(node: string): Pick<Replica, 'attest'> }
   /** Returns all nodes that hold a partition. Empty if this node is not among them. */
   readonly holdersOf: (partition: number) => readonly string[]
-  readonly topology: () => Pick<Topology, 'members' | 'evicted' | 'removed'>
+  readonly topology: () => FormerMembers & Pick<Topology, 'members'>
   /** Returns the epoch in which the replicas of a partition last changed. */
   readonly changedAt: (partition: number) => number
   readonly isAlive: (node: string) => boolean
@@ -82,7 +83,7 @@ export class StabilityRounds {
   readonly #actors = new ActorRegistry()
   /** By partition: the times that become its horizon once some dots are stable. */
   readonly #pending = new Map<number, PendingHorizon | undefined>()
-  /** By member or evicted node: the highest `handedOverEpoch` that it has reported. */
+  /** By member or former member: the highest `handedOverEpoch` that it has reported. */
   #handedOver = new Map<string, number>()
   readonly #held = new HeldHorizons()
   #nextPartition = 0
@@ -126,11 +127,11 @@ export class StabilityRounds {
   #run(partitions: readonly number[]): void {
     const { replicas, holdersOf, changedAt, isAlive, clock } = this.#options
     const topology = this.#options.topology()
-    if (this.#held.adopt(topology)) this.#pending.clear()
+    if (this.#held.adopt(topology, clock.epochMs())) this.#pending.clear()
     const members = topology.members.map(({ nodeId }) => nodeId)
     // A member that has not reported yet counts as epoch 1, because nothing moved before that
     // epoch.
-    const known = [...members, ...this.#held.evicted]
+    const known = [...members, ...this.#held.awaited]
     this.#handedOver = new Map(known.map((node) => [node, this.#handedOver.get(node) ?? 1]))
     const mayHandOver = (partition: number): string[] =>
       members.filter((node) => this.#mayHaveData(node, partition) && !holdersOf(partition).includes(node))

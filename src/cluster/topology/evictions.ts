@@ -1,12 +1,11 @@
 /** The transitions that end an eviction. former-members.ts explains what the standings of nodes mean. */
 import { ClusterLimits } from '../../config.ts'
-import { standingOf, withRemoved } from './former-members.ts'
+import { removeFormer } from './removals.ts'
 import {
   type EvictedNode,
   hasSite,
   isReplaced,
   memberNamed,
-  nextOf,
   refusal,
   type Topology,
   type TopologyMember,
@@ -57,30 +56,10 @@ export function rejoin(topology: Topology, self: ReturningNode, nowMs: number): 
   if (listed === undefined) return refusal('NO_CHANGE', `${cannot}: it is not evicted`)
   const isTaken = successorOf(topology, self) !== undefined
   if (isTaken && mayReturn(listed, nowMs)) return refusal('NO_CHANGE', `${cannot}: a member has its name`)
-  if (isTaken || !hasSite(topology, listed.site)) return removeFormer(topology, [self.nodeId])
+  if (isTaken || !hasSite(topology, listed.site)) return removeFormer(topology, [self.nodeId], () => true)
   return changeMembers(topology, [{ type: 'join', ...returningEntryOf(topology, self)! }])
 }
 
 function mayReturn({ eviction }: EvictedNode, nowMs: number): boolean {
   return nowMs < eviction.atMs + ClusterLimits.rejoinMsMax
-}
-
-/** Makes evicted or forgotten nodes removed ones. They may hand over their data, and no tombstone waits for that. */
-export function removeFormer(topology: Topology, nodeIds: readonly string[]): Topology | TopologyRefusal {
-  const other = nodeIds.find((nodeId) => ['member', 'waiting'].includes(standingOf(topology, nodeId)))
-  if (other !== undefined)
-    return refusal('MEMBER_EXISTS', `Cannot remove ${other} together with evicted nodes: remove it separately`)
-  const unreplaced = topology.unreplaced.filter(({ nodeId }) => !nodeIds.includes(nodeId))
-  return nextOf(topology, { ...withRemoved(topology, nodeIds), unreplaced })
-}
-
-/** Forgets the evicted nodes whose time to return is over. A node that is back gets the time that it needs. */
-export function forgetEvicted(
-  topology: Topology,
-  nowMs: number,
-  isAlive: (nodeId: string) => boolean,
-): Topology | TopologyRefusal {
-  const evicted = topology.evicted.filter((node) => mayReturn(node, nowMs) || isAlive(node.nodeId))
-  if (evicted.length === topology.evicted.length) return refusal('NO_CHANGE', 'Cannot forget a node: all may return')
-  return nextOf(topology, { evicted })
 }

@@ -17,6 +17,8 @@ export function invariantsOf(topology: Topology): readonly string[] {
     problems.push('Cluster version 1 cannot choose the bucket of Redis database 0')
   if (topology.clusterVersion === 1 && topology.etagBase !== undefined)
     problems.push('Cluster version 1 has no ETag base')
+  if (topology.clusterVersion === 1 && topology.removedWithData.length > 0)
+    problems.push('Cluster version 1 cannot keep tombstones for a removed node')
   const { length } = topology.partitions
   if (length < 1 || length > ClusterLimits.partitionsMax || (length & (length - 1)) !== 0)
     problems.push(`There are ${length} partitions`)
@@ -57,8 +59,8 @@ function checkWaiting({ waiting, members }: Topology, problems: string[]): void 
   for (const { nodeId } of members) if (ids.has(nodeId)) problems.push(`Member ${nodeId} waits to be added`)
 }
 
-function checkFormerMembers({ members, evicted, removed }: Topology, problems: string[]): void {
-  const former = [...evicted.map(({ nodeId }) => nodeId), ...removed]
+function checkFormerMembers({ members, evicted, removed, removedWithData }: Topology, problems: string[]): void {
+  const former = [...[...evicted, ...removedWithData].map(({ nodeId }) => nodeId), ...removed]
   const ids = new Set(former)
   if (ids.size !== former.length) problems.push('A former member is listed twice')
   for (const { nodeId } of members) if (ids.has(nodeId)) problems.push(`Member ${nodeId} is listed as a former one`)

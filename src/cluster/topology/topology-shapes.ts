@@ -81,6 +81,9 @@ export const memberShape = v.object({
 /** A node that has left after its eviction, and may still return. */
 export const evictedNodeShape = v.object({ ...nodeShape.entries, eviction: evictionShape })
 
+/** `downAtMs` is the store time at which the node was first down after its removal. */
+const removedNodeShape = v.object({ nodeId: hexId, downAtMs: v.exactOptional(uint) })
+
 const unreplacedNodeShape = v.object({ nodeId: hexId, site: siteName, name: nodeShape.entries.name })
 
 /** A node that joins when an operator adds it (waiting-nodes.ts). */
@@ -179,7 +182,9 @@ export const topologyShape = v.object({
   etagEpoch: v.exactOptional(u32),
   /** An operator has set `healAfterMs`, so a restore keeps it even if it is the default. */
   isHealAfterSet: v.exactOptional(flag),
+  /** The removed nodes that have not handed over all their data, the earliest first (former-members.ts). */
+  removedWithData: list(removedNodeShape, ClusterLimits.evictedNodesMax),
 })
 
 /** The values that the later fields always have in cluster version 1. */
-export const impliedInVersion1 = { redisBucket: strongBucketName } as const
+export const impliedInVersion1 = { redisBucket: strongBucketName, removedWithData: [] } as const

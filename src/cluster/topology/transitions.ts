@@ -117,6 +117,7 @@ export function create(creation: Creation): Topology | TopologyRefusal {
     healAfterMs: ClusterLimits.healAfterMsDefault,
     evicted: [],
     removed: [],
+    removedWithData: [],
     unreplaced: [],
     wave: 0,
     isPlanDue: false,

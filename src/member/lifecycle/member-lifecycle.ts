@@ -49,7 +49,7 @@ import {
   type Peer,
   type Respond,
 } from '../../cluster/replica/peer-network.ts'
-import { type Standing, standingOf } from '../../cluster/topology/former-members.ts'
+import { isRemovedWithData, type Standing, standingOf } from '../../cluster/topology/former-members.ts'
 import { quorumsMissing } from '../../cluster/topology/replica-sets.ts'
 import { siteNamesOf } from '../../cluster/topology/sites.ts'
 import { hasSite, type Topology, type TopologyMember } from '../../cluster/topology/topology.ts'
@@ -286,7 +286,7 @@ export class MemberLifecycle {
       case 'forgotten':
         return this.#forgotten()
       case 'removed':
-        return this.#removed(nowMs)
+        return this.#removed(member.topology!, nowMs)
       default:
       // `starting` and `admitted` end with a callback, and `stopped` never ends.
     }
@@ -396,6 +396,8 @@ export class MemberLifecycle {
     // As a member it delivers its hints just as well.
     if (standing === 'evicted' && left === 0) return this.#become({ name: 'rejoining' })
     if (left === 0 && hints.count === 0 && !hints.isLoading) {
+      // An operator stops the node at the next line of the log, and tombstones would then wait for a day.
+      if (isRemovedWithData(member.topology!, nodeId)) return this.#registration.proposeHandedOver(member)
       logger.emit('node.handedOver', {})
       return this.#become({ name: 'removed' })
     }
@@ -422,10 +424,10 @@ export class MemberLifecycle {
   }
 
   /** The node may be switched off. It does not come back by itself. */
-  #removed(nowMs: number): void {
+  #removed(topology: Topology, nowMs: number): void {
     if (this.#own !== undefined) this.#enter(nowMs)
-    // This node may have missed that an operator added it, and that it was then evicted.
-    else if (this.standing === 'evicted') this.#leave()
+    // This node may have missed that an operator added it, and that it has then left again.
+    else if (this.standing === 'evicted' || isRemovedWithData(topology, this.#options.nodeId)) this.#leave()
   }
 
   // Transitions.

@@ -1,7 +1,7 @@
 /**
  * Makes the topology describe this node as its settings do. It proposes that the node joins,
- * replaces a member or waits for approval, and later that it has another address or name, or that
- * its eviction ends.
+ * replaces a member or waits for approval, and later that it has another address or name, that its
+ * eviction ends, or that it has handed over its data.
  *
  * Each proposal follows from the current topology, and a repeated one is refused. So nothing here
  * is stored, and a node that has crashed simply proposes again.
@@ -23,6 +23,7 @@ import {
 } from '../../cluster/topology/evictions.ts'
 import { withNames } from '../../cluster/topology/member-names.ts'
 import type { ChangeOutcome, TopologyChange } from '../../cluster/topology/proposals.ts'
+import { endHandOver } from '../../cluster/topology/removals.ts'
 import { whyNoMajority } from '../../cluster/topology/silent-voters.ts'
 import {
   hasSite,
@@ -224,6 +225,11 @@ export class Registration {
     if (named?.state !== 'leaving') return named?.nodeId
     const heir = members.find((other) => other.replaces === named.nodeId)?.nodeId
     return heir !== undefined && member.isAlive(heir) ? named.nodeId : heir
+  }
+
+  /** Proposes that no tombstone waits for this removed node any more. */
+  proposeHandedOver(member: ClusterMember): void {
+    this.#propose(member, (before) => endHandOver(before, this.#options.nodeId))
   }
 
   // After an eviction.

@@ -142,7 +142,9 @@ export class NodeRecord {
       buckets: buckets.sort((a, b) => a.id - b.id),
       // Ids are assigned in order and never reused.
       nextBucketId: this.#read<{ next: number }>('bucketId')?.next ?? 1,
-      ...(this.#read<Pick<Metadata, 'redisBucket' | 'etagBase'>>(settingsRowKey) ?? impliedInVersion1),
+      ...(this.#read<Pick<Metadata, 'redisBucket' | 'etagBase'>>(settingsRowKey) ?? {
+        redisBucket: impliedInVersion1.redisBucket,
+      }),
       ...(this.#read<UserSet>('users') ?? noUsers),
     }
   }

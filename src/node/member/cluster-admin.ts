@@ -15,7 +15,6 @@ import type {
 import type { GatheredReports } from '../../cluster/reports.ts'
 import { barredError } from '../../cluster/topology/barred-voters.ts'
 import { type ChangePlan, planOfHome, planOfReplicationFactor, type Risk } from '../../cluster/topology/change-plan.ts'
-import { removeFormer } from '../../cluster/topology/evictions.ts'
 import { standingOf } from '../../cluster/topology/former-members.ts'
 import { isAliveOrJoining } from '../../cluster/topology/moves.ts'
 import { majorityOf } from '../../cluster/topology/paxos.ts'
@@ -53,6 +52,7 @@ import {
   sitePlanDocument,
 } from './cluster-plan.ts'
 import { blockedPart, clusterDocument, keyDocument, ringDocument } from './cluster-report.ts'
+import { formerChangeOf } from './former-change.ts'
 import { homeRefusalOf, memberChangesOf, membersToRemove } from './member-change.ts'
 
 export type ClusterAdminOptions = {
@@ -232,8 +232,8 @@ export class ClusterAdmin {
     }
     const waiting = waitingToRemove(topology, intent)
     if (waiting.length > 0) return changeList((before) => dropWaiting(before, waiting), [])
-    const former = formerToRemove(topology, intent, isAlive)
-    if (former.length > 0) return changeList((before) => removeFormer(before, former), [oldDataRisk])
+    const former = formerChangeOf(topology, intent, isAlive)
+    if (former !== undefined) return changeList(former.apply, former.risks)
     if ((intent.type === 'remove' || intent.type === 'removeSite') && intent.force) {
       const site = intent.type === 'removeSite' ? intent.site : undefined
       const nodeIdsIn = (current: Topology): readonly string[] | TopologyRefusal =>
@@ -292,31 +292,6 @@ function waitingToRemove(topology: Topology, intent: MemberIntent): readonly str
     return intent.nodeIds.some((nodeId) => isWaiting(topology, nodeId)) ? intent.nodeIds : []
   if (intent.type !== 'removeSite' || topology.members.some(({ site }) => site === intent.site)) return []
   return topology.waiting.flatMap(({ nodeId, site }) => (site === intent.site ? nodeId : []))
-}
-
-/**
- * Returns the evicted or forgotten nodes to remove. Empty if the intent is about members. An
- * unknown node counts only if it runs or is unreplaced, so that a mistyped id is still an error.
- */
-function formerToRemove(
-  topology: Topology,
-  intent: MemberIntent,
-  isAlive: (nodeId: string) => boolean,
-): readonly string[] {
-  if (intent.type !== 'remove' && intent.type !== 'leave') return []
-  const isFormer = (nodeId: string): boolean => {
-    const standing = standingOf(topology, nodeId)
-    const exists = isAlive(nodeId) || topology.unreplaced.some((node) => node.nodeId === nodeId)
-    return standing === 'evicted' || (standing === 'unknown' && intent.type === 'remove' && exists)
-  }
-  return intent.nodeIds.some(isFormer) ? intent.nodeIds : []
-}
-
-const oldDataRisk: Risk = {
-  risk: 'OLD_DATA',
-  why:
-    'The cluster keeps no tombstones for a removed node. If the node runs with its old directory, it hands over ' +
-    'the writes that only it has, which can bring back deleted values and count increments twice',
 }
 
 /** Returns the members of a site that is removed by force. `self` is the node that removes it. */

@@ -63,6 +63,10 @@ export function clusterDocument(
       evictedAtMs: atMs,
       rejoinsUntilMs: atMs + ClusterLimits.rejoinMsMax,
     })),
+    removed: topology.removedWithData.map(({ nodeId, downAtMs }) => ({
+      nodeId,
+      ...(downAtMs !== undefined && { awaitedUntilMs: downAtMs + ClusterLimits.rejoinMsMax }),
+    })),
     unreplaced: awaitingReplacement(topology),
   }
 }

@@ -23,7 +23,7 @@ export class ReplicaFixture {
   /** Places the partition on these nodes, as of `epoch`. */
   assign(old: readonly string[], stage: PartitionState['stage'] = 'stable', added = old): void {
     const { epoch } = this
-    const topologySummary = { epoch, members: this.#members }
+    const topologySummary = { epoch, members: this.#members, removedWithData: [] }
     this.replica.adopt({ stage, old, new: added, since: epoch, minEpoch: epoch }, topologySummary)
   }
 

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { StabilityRounds } from '../../../src/cluster/repair/stability-rounds.ts'
 import type { EvictedNode, TopologyMember } from '../../../src/cluster/topology/topology.ts'
-import { Limits } from '../../../src/config.ts'
+import { ClusterLimits, Limits } from '../../../src/config.ts'
 import { ActorRegistry } from '../../../src/model/versions/actor-registry.ts'
 import { decodeStable, encodeAttested, type Stable } from '../../../src/model/versions/stability.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
@@ -48,7 +48,10 @@ class Fixture {
     holdersOf: () => this.holders,
     topology: () => ({
       members: [...this.holders, ...this.others].map((nodeId) => ({ nodeId }) as TopologyMember),
-      evicted: this.evicted.map((nodeId) => ({ nodeId }) as EvictedNode),
+      evicted: this.evicted.map(
+        (nodeId) => ({ nodeId, eviction: { atMs: -ClusterLimits.rejoinMsMax } }) as EvictedNode,
+      ),
+      removedWithData: [],
       removed: this.removed,
     }),
     changedAt: () => this.changedAt,

@@ -1,14 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import {
-  cancelEviction,
-  forgetEvicted,
-  rejoin,
-  removeFormer,
-  successorOf,
-} from '../../../src/cluster/topology/evictions.ts'
+import { Forgetter } from '../../../src/cluster/healing/forgetter.ts'
+import { cancelEviction, rejoin, successorOf } from '../../../src/cluster/topology/evictions.ts'
 import { standingOf } from '../../../src/cluster/topology/former-members.ts'
 import { advanceMoves, beginMoves, missingOf, stageOfMoves } from '../../../src/cluster/topology/moves.ts'
+import { removeFormer } from '../../../src/cluster/topology/removals.ts'
 import { siteLookupOf } from '../../../src/cluster/topology/sites.ts'
 import { isRefusal, type Topology, type TopologyRefusal } from '../../../src/cluster/topology/topology.ts'
 import { decodeTopology, encodeTopology } from '../../../src/cluster/topology/topology-codec.ts'
@@ -59,7 +55,8 @@ test('Evictions: what an operator removes stays removed, at any stage', () => {
   const leaving = evict(clusterOf(4), 3)
   const removed = given(changeMembers(leaving, [{ type: 'leave', nodeId: idOf(3), isDown: true }]))
   assert.equal(codeOf(cancelEviction(removed, idOf(3))), 'NO_CHANGE')
-  for (const after of [settled(removed), forceRemove(leaving, idOf(3)), removeFormer(settled(leaving), [idOf(3)])]) {
+  const afterRebuild = removeFormer(settled(leaving), [idOf(3)], () => true)
+  for (const after of [settled(removed), forceRemove(leaving, idOf(3)), afterRebuild]) {
     assert.equal(standingOf(given(after), idOf(3)), 'removed')
     assert.equal(codeOf(rejoin(given(after), memberOf(3), 0)), 'NO_CHANGE')
   }
@@ -77,9 +74,11 @@ test('Evictions: a member that returns does not bring back a site that an operat
 test('Evictions: a node is forgotten after a day unless it is back, or when the list is full', () => {
   const left = settled(evict(clusterOf(5), 4))
   const endMs = 1000 + ClusterLimits.rejoinMsMax
-  assert.equal(codeOf(forgetEvicted(left, endMs - 1, () => false)), 'NO_CHANGE')
-  assert.equal(codeOf(forgetEvicted(left, endMs, () => true)), 'NO_CHANGE')
-  assert.equal(standingOf(given(forgetEvicted(left, endMs, () => false)), idOf(4)), 'unknown')
+  const next = (nowMs: number, isAlive: boolean) =>
+    new Forgetter({ isAlive: () => isAlive, isSuspect: () => false }, undefined).next(left, nowMs, true)
+  assert.equal(codeOf(next(endMs - 1, false)), 'NO_CHANGE')
+  assert.equal(codeOf(next(endMs, true)), 'NO_CHANGE')
+  assert.equal(standingOf(given(next(endMs, false)), idOf(4)), 'unknown')
   using _ = lowerLimits({ evictedNodesMax: 1 })
   const full = settled(evict(left, 3))
   assert.deepEqual([standingOf(full, idOf(3)), standingOf(full, idOf(4))], ['evicted', 'unknown'])

@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { cancelEviction, forgetEvicted, rejoin, removeFormer } from '../../../src/cluster/topology/evictions.ts'
+import { cancelEviction, rejoin } from '../../../src/cluster/topology/evictions.ts'
 import { standingOf } from '../../../src/cluster/topology/former-members.ts'
+import { forget, removeFormer } from '../../../src/cluster/topology/removals.ts'
 import type { Topology } from '../../../src/cluster/topology/topology.ts'
 import { changeMembers, forceRemove, type MemberChange } from '../../../src/cluster/topology/transitions.ts'
 import { awaitingReplacement, intendedSizeOf } from '../../../src/cluster/topology/unreplaced-nodes.ts'
@@ -27,11 +28,11 @@ function assertLacks(topology: Topology, ...nodes: number[]): void {
 test('Unreplaced nodes: a node is listed after its rebuild, also once it is forgotten, until it is removed', () => {
   const rebuilding = begin(clusterOf(4), evictionOf(3, 4))
   assertLacks(rebuilding)
-  const forgotten = given(forgetEvicted(settled(rebuilding), Infinity, () => false))
+  const forgotten = given(forget(settled(rebuilding), [idOf(3)]))
   assert.equal(standingOf(forgotten, idOf(3)), 'unknown')
   for (const topology of [settled(rebuilding), forgotten]) {
     assertLacks(topology, 3)
-    assertLacks(given(removeFormer(topology, [idOf(3)])))
+    assertLacks(given(removeFormer(topology, [idOf(3)], () => false)))
   }
   for (const ended of [
     begin(rebuilding, leaveOf(3)),

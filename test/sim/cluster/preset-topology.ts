@@ -51,6 +51,7 @@ export function topologyOf(
     healAfterMs: 0,
     evicted: [],
     removed: [],
+    removedWithData: [],
     unreplaced: [],
     wave: 0,
     isPlanDue: false,

@@ -53,6 +53,7 @@ const cluster = named(
       members: { type: 'array', items: node },
       waiting: objects,
       evicted: listOf(evictedNode),
+      removed: listOf(object({ nodeId: text, awaitedUntilMs: integer }, ['nodeId'])),
       unreplaced: listOf(object({ nodeId: text, name: text, site: text })),
     },
     ['clusterId', 'epoch', 'nodeId', 'isAtRest', 'voters', 'members'],

@@ -1,6 +1,6 @@
 /**
- * The seeds `heal-N`, in which nobody operates the cluster. The number chooses one of the stories
- * below, and the seed everything else. Each story must end with exactly the running nodes as
+ * The seeds `heal-N`, in which the cluster gets no help but removals. The number chooses one of the
+ * stories below, and the seed everything else. Each story must end with exactly the running nodes as
  * members, and with every key as its clients were promised (bucket-clients.ts). The seeds
  * `heal-short-N` have fewer operations and faults, for tests.
  */
@@ -57,6 +57,44 @@ function leaveWithOwnWrites(run: UnattendedCluster, node: LifecycleNode): void {
 
 function untilRebuilt(run: UnattendedCluster, node: LifecycleNode): void {
   run.until(`${node.sim.name} has left`, () => run.standingOf(node) !== 'member')
+}
+
+function returnForgotten(run: UnattendedCluster, node: LifecycleNode): void {
+  run.until('it is forgotten', () => run.standingOf(node) === 'unknown')
+  run.deleteMostAt(run.servingNode())
+  run.pass(purgeMs)
+  run.resume(node)
+  run.until('it waits for an operator', () => node.state === 'forgotten')
+  run.pass(3000)
+  assert.equal(run.standingOf(node), 'unknown', 'returned: a forgotten node has joined by itself')
+  run.destroy(node)
+}
+
+/** An operator removes a node that is down, in one of the ways that the docs describe. */
+function removeByHand(run: UnattendedCluster, node: LifecycleNode): void {
+  const { site, name } = node.wanted
+  const way = run.random.pick(['remove', 'force', 'replace', 'after its eviction'] as const)
+  run.note(`${node.sim.name} is removed: ${way}`)
+  const isSpareNeeded = run.running.filter(({ wanted }) => wanted.site === site).length === 3
+  if (way === 'replace') run.launch({ site, replaces: name })
+  else if (way === 'after its eviction' && isSpareNeeded) run.launch({ site })
+  if (way === 'replace' || way === 'after its eviction') untilRebuilt(run, node)
+  const isFinal = (): boolean =>
+    run.standingOf(node) !== 'evicted' &&
+    !run.topology!.members.some(
+      ({ nodeId, state, eviction }) => nodeId === node.nodeId && (state !== 'leaving' || eviction),
+    )
+  // A fault may interrupt the command.
+  for (let tries = 1; !isFinal(); tries++) {
+    assert.ok(tries < 40, `stuck: ${node.sim.name} cannot be removed`)
+    const at = run.servingNode()
+    const isUnanimous = at.topology!.members.every(
+      ({ nodeId }) => nodeId === node.nodeId || at.sim.node.isAlive(nodeId),
+    )
+    if (isUnanimous) at.change({ type: 'remove', nodeIds: [node.nodeId], force: way === 'force' })
+    run.pass(3000)
+  }
+  untilRebuilt(run, node)
 }
 
 /** Limits the disks of some other nodes in a node's site. Each gets one of these amounts of spare KiB. */
@@ -267,14 +305,33 @@ const stories = {
     using _ = lowerLimits({ rejoinMsMax: 1000 })
     const node = victimAmong(run, 4)
     leaveWithOwnWrites(run, node)
-    run.until('it is forgotten', () => run.standingOf(node) === 'unknown')
+    returnForgotten(run, node)
+  },
+
+  // Machines return that an operator has removed.
+
+  /** The node hands over its writes, which meet the tombstones of deleted keys, and stays out. */
+  removedReturns(run) {
+    const node = victimAmong(run, run.random.pick([3, 4]))
+    leaveWithOwnWrites(run, node)
+    removeByHand(run, node)
     run.deleteMostAt(run.servingNode())
-    run.pass(purgeMs)
+    run.pass(run.random.pick([0, purgeMs, purgeMs]))
     run.resume(node)
-    run.until('it waits for an operator', () => node.state === 'forgotten')
+    run.until('it has handed over its data', () => node.state === 'removed')
+    assert.deepEqual(run.topology!.removedWithData, [], 'held: tombstones still wait for it')
     run.pass(3000)
-    assert.equal(run.standingOf(node), 'unknown', 'returned: a forgotten node has joined by itself')
-    run.destroy(node)
+    assert.equal(run.standingOf(node), 'removed', 'returned: a removed node has joined by itself')
+    run.stop(node)
+    node.retire()
+  },
+  /** The node returns after its day, so it must hand over nothing. */
+  removedIsForgotten(run) {
+    const node = victimAmong(run, run.random.pick([3, 4]))
+    leaveWithOwnWrites(run, node)
+    removeByHand(run, node)
+    using _ = lowerLimits({ rejoinMsMax: 1000 })
+    returnForgotten(run, node)
   },
 
   // Nothing may be evicted.
@@ -380,6 +437,7 @@ const losing: readonly HealingStory[] = [
   'unmounted',
   'twoUnmounted',
   'isForgotten',
+  'removedIsForgotten',
 ]
 /** The stories from here on must end without any eviction. */
 const firstQuiet = healingStories.indexOf('noSpareNode')

@@ -9,6 +9,7 @@ import type { SunwiseError } from '../../../../src/base/errors.ts'
 import { SeededRandom } from '../../../../src/base/seeded-random.ts'
 import { Router } from '../../../../src/buckets/router.ts'
 import type { MemberIntent } from '../../../../src/cluster/admin-requests.ts'
+import { supportedVersions } from '../../../../src/cluster/cluster-version.ts'
 import { admissionCodec } from '../../../../src/cluster/membership/admission.ts'
 import { Channel } from '../../../../src/cluster/replica/peer-network.ts'
 import type { Topology } from '../../../../src/cluster/topology/topology.ts'
@@ -79,6 +80,7 @@ export class LifecycleNode implements SimHost {
       usesStoreTime: true,
     })
     this.sim.exchangePauseMs = 500
+    this.sim.build = cluster.build
   }
 
   get nodeId(): string {
@@ -217,6 +219,8 @@ export class LifecycleCluster implements Disposable {
   readonly nodes: LifecycleNode[] = []
   /** The latest epoch that any node has used. */
   topology: Topology | undefined
+  /** The cluster versions that new nodes support. */
+  build = supportedVersions
   /** Whether the test founds several clusters on purpose. */
   allowsOtherClusters = false
   /** Called at each change of state, save and message, with a text such as `seeking: gets vote`. */
