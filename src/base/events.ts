@@ -74,7 +74,7 @@ const seeStatus = 'To see whether you need to act: sunwise status'
  */
 function downAdvice({ isLeaving, isEvicted }: { isLeaving?: boolean; isEvicted?: boolean }): string {
   if (!isLeaving) return `${evictionNotice}. ${seeStatus}`
-  return `It is ${isEvicted ? 'evicted' : 'leaving'}, and the other members rebuild its replicas. ${seeStatus}`
+  return `It is ${isEvicted ? 'evicted' : 'leaving'}, and the other members take over its partitions. ${seeStatus}`
 }
 
 type None = Record<string, never>

@@ -50,9 +50,9 @@ export function fewCopiesNotesAfter(changed: Topology, isUp: IsUp): StatusNote[]
   return siteNamesOf(changed).some(isShort) ? fewCopiesNotes(settledOf(changed), changed.buckets, isUp) : []
 }
 
-/** A node that has never had another member beside it has lost no copy. */
-function isSingleServer({ members, evicted, removed, unreplaced }: Topology): boolean {
-  return members.length === 1 && evicted.length + removed.length + unreplaced.length === 0
+/** A node whose partitions have never changed their replicas has lost no copy. */
+function isSingleServer({ members, partitions }: Topology): boolean {
+  return members.length === 1 && partitions.every(({ since }) => since === 1)
 }
 
 /** Returns the fewest copies that any key has in a site. Those of a dead member that is leaving are gone. */
