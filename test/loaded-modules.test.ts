@@ -106,12 +106,13 @@ test('The command `start` loads no client (slow)', async () => {
   assert.ok(!urls.some((url) => url.endsWith('/src/client/http-client.ts')))
 })
 
-test('Only `sunwise cert` imports the library that creates certificates', () => {
+test('Only `sunwise cert` imports the library that creates certificates, and `dev` loads it on demand', () => {
   const importersOf = (pattern: RegExp): string[] =>
     globSync('src/**/*.ts', { cwd: root }).filter((file) => pattern.test(readFileSync(join(root, file), 'utf8')))
   assert.deepEqual(importersOf(/^(?!import type).*'(@peculiar\/.*|reflect-metadata)'$/m), [
     'src/cli/node/certificate-authority.ts',
   ])
-  assert.deepEqual(importersOf(/\/certificate-authority\.ts'/), ['src/cli/node/cert-command.ts'])
+  assert.deepEqual(importersOf(/from '.*\/certificate-authority\.ts'/), ['src/cli/node/cert-command.ts'])
+  assert.deepEqual(importersOf(/import\('.*\/certificate-authority\.ts'/), ['src/cli/node/dev-certificates.ts'])
   assert.deepEqual(importersOf(/from '.*\/cert-command\.ts'/), [])
 })
