@@ -242,6 +242,10 @@ test('A header that names the bucket of Redis database 0 gets a version that ear
     [{ base: 'ab'.repeat(32) }, 4],
     [{ redisBucket: 'db0' }, 5],
     [{ redisBucket: 'db0', base: 'ab'.repeat(32) }, 6],
+    [{ settings: { etagBase: 1, cluster: null } }, 7],
+    [{ settings: { etagBase: 1, cluster: null }, base: 'ab'.repeat(32) }, 8],
+    [{ settings: { etagBase: 1, cluster: null }, redisBucket: 'db0' }, 9],
+    [{ settings: { etagBase: 1, cluster: null }, redisBucket: 'db0', base: 'ab'.repeat(32) }, 10],
   ] as const) {
     const chunks: Uint8Array[] = []
     await BackupWriter.begin(

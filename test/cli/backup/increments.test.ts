@@ -239,7 +239,7 @@ test('backup create refuses options that do not fit its target, and a failure ke
 
 test('A pair restores the users of the increment, and deletes no bucket that the store had (slow)', async (t) => {
   await using source = await startMember(1)
-  await using target = await startMember(0)
+  await using target = await startMember(0, 'c2')
   const inventory = join(temporaryDirectory(t), 'inventory')
   for (const name of ['gone', 'theirs']) source.buckets.set(name, new Map([['k', valuesOf(Buffer.from('v'))]]))
   target.buckets.set('theirs', new Map())
