@@ -6,7 +6,7 @@
  * `DeepCheck` checks the content of logs and tables.
  */
 
-import { accessSync, constants, existsSync, readdirSync, readFileSync, statfsSync, statSync } from 'node:fs'
+import { accessSync, constants, existsSync, readdirSync, readFileSync, statSync } from 'node:fs'
 import type { IncomingMessage } from 'node:http'
 import { freemem, totalmem } from 'node:os'
 import { join, resolve } from 'node:path'
@@ -26,6 +26,7 @@ import { type Address, formatAddress } from '../../node/transport/peer-address.t
 import { isLoopback, probeBind } from '../../os/address.ts'
 import { HostCatalog } from '../../os/catalog.ts'
 import { HostClock } from '../../os/clock.ts'
+import { spaceOf } from '../../os/disk/free-space.ts'
 import { existingParent } from '../../os/disk/make-directory.ts'
 import { machineCores, machineMemoryBytes } from '../../os/machine.ts'
 import { checkPlatform } from '../../os/platform.ts'
@@ -146,8 +147,7 @@ async function checkFormat(directory: string): Promise<Finding> {
 
 function checkSpace(directory: string): Finding {
   const path = resolve(directory)
-  const { bavail, bsize, type } = statfsSync(existsSync(path) ? path : existingParent(path))
-  const bytes = bavail * bsize
+  const { freeBytes: bytes, type } = spaceOf(existsSync(path) ? path : existingParent(path))
   // File systems on a network or in memory: nfs, smb2, tmpfs.
   const kind = { 26985: 'NFS', [0xfe534d42]: 'SMB', 16914836: 'tmpfs' }[type]
   if (bytes < freeBytesMin) {

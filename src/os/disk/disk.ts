@@ -26,7 +26,6 @@ import {
   rename,
   rmdir,
   rmdirSync,
-  statfsSync,
   unlink,
   unlinkSync,
   write,
@@ -41,6 +40,7 @@ import { performance } from '../real-time.ts'
 import { isDescriptorShortage } from '../resource-limits.ts'
 import { DiskTimer } from './disk-timer.ts'
 import { inheritOwner } from './file-owner.ts'
+import { spaceOf } from './free-space.ts'
 import { makeDirectories } from './make-directory.ts'
 import { checkPinned, type PinnedDirectory } from './pinned-directory.ts'
 import { ReadScheduler, type ScheduledRead } from './read-scheduler.ts'
@@ -236,8 +236,8 @@ export class HostDisk implements Disk {
 
   spaceNow(): { readonly freeBytes: number; readonly totalBytes: number } {
     try {
-      const { bsize, bavail, blocks } = statfsSync(this.#root)
-      return { freeBytes: bavail * bsize, totalBytes: blocks * bsize }
+      const { freeBytes, totalBytes } = spaceOf(this.#root)
+      return { freeBytes, totalBytes }
     } catch (error) {
       throw diskError('get the free space of', '', error)
     }
