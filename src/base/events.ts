@@ -349,7 +349,7 @@ export const EventTable = {
   'storage.tornTail': warn(
     'a crash cut off the last write to the commit log',
     (f: Shard & { bytes: number }) =>
-      `Shard ${f.shard}: dropped a torn tail of ${f.bytes} bytes that was never acknowledged as synced`,
+      `Shard ${f.shard}: dropped a torn tail of ${f.bytes} bytes after the last recorded sync`,
   ),
   'storage.resharded': info(
     'the commit log was rewritten',

@@ -23,6 +23,7 @@ import { TimeAgreement } from '../cluster/time/time-agreement.ts'
 import { anonymous } from '../cluster/topology/requester.ts'
 import { type Config, shardHeapBytesMax } from '../config.ts'
 import { segmentsOnDisk } from '../engine/storage/log/log-recovery.ts'
+import { SyncedEnds } from '../engine/storage/log/synced-ends.ts'
 import {
   ControlWord,
   createShardMemory,
@@ -43,6 +44,7 @@ import { HostClock } from '../os/clock.ts'
 import { HostDisk } from '../os/disk/disk.ts'
 import { DiskMonitor } from '../os/disk/disk-monitor.ts'
 import { checkPinned, type PinnedDirectory } from '../os/disk/pinned-directory.ts'
+import { settled } from '../os/settled.ts'
 import { compactionThreads, residentBytesMax, shardBudgetOf, youngHeapMiB } from '../threads/memory-plan.ts'
 import type {
   AdminRequest,
@@ -66,7 +68,7 @@ import { applicationThread, type Link, threadOfShard } from '../threads/thread-l
 import { makeDirectory, randomWords, refuseLostCatalog } from './data-directory/data-directory.ts'
 import { acquireDirectoryLock, type DirectoryLock } from './data-directory/directory-lock.ts'
 import { listedLogFiles } from './data-directory/log-files.ts'
-import type { Identity, LogRow, NodeRecord } from './data-directory/node-record.ts'
+import { type Identity, type LogRow, type NodeRecord, startEdit } from './data-directory/node-record.ts'
 import { logDirectoryOf, partitionsOf } from './data-directory/reshard.ts'
 import { RunActor } from './data-directory/run-actor.ts'
 import { SharedStatus } from './member/shared-status.ts'
@@ -145,6 +147,7 @@ export class Node {
   readonly time: TimeAgreement
   readonly #jobs: ShardJobs
   readonly #tableCommits: TableCommits
+  readonly #syncedEnds: SyncedEnds
   readonly #control: NodeControl
   readonly #broadcastMemory = createBroadcastMemory()
   readonly #diskMonitor: DiskMonitor
@@ -212,6 +215,7 @@ export class Node {
       onDiskFull: () => this.#diskMonitor.onDiskFull(),
       onFatal: (cause) => this.#fatal(cause),
     })
+    this.#syncedEnds = new SyncedEnds({ catalog, generation: logRow.generation, memories: () => this.memories })
     this.#control = new NodeControl({
       files: this.#files,
       workers: this.workers,
@@ -272,7 +276,8 @@ export class Node {
       // The limit of a full disk depends on the data, whose size is only known now.
       node.refreshDiskSpace()
       if (prepared.wasInterrupted) options.logger.emit('node.recovered', { records: node.recoveredRecords })
-      await node.record.clearEnds()
+      const syncedEnds = node.#syncedEnds
+      await settled((done) => syncedEnds.record([startEdit], done))
       await node.#control.open()
       return node
     } catch (error) {
@@ -595,7 +600,7 @@ export class Node {
         syncIntervalMs: config.syncIntervalMs,
         compression: config.compression,
         scrubBytesPerSecond: config.scrubBytesPerSecond / this.shards,
-        syncedEnd: this.record.cleanEnds(this.#logRow.generation)?.[shard.shard],
+        syncedEnd: this.record.syncedEnds(this.#logRow.generation)?.[shard.shard],
         tables: this.#tablesOf(shard.shard),
         resyncList: readResyncList(this.catalog).filter((each) => shardOfPartition(each, this.shards) === shard.shard),
         serving: this.#options.listensItself === true ? undefined : this.serving,
@@ -626,6 +631,9 @@ export class Node {
     this.#role.tickClock()
     this.#jobs.adjustRate(this.workers.all)
     this.#diskMonitor.tick()
+    this.#syncedEnds.tick(nowMs, (error) => {
+      if (error?.code === 'DISK_FAILED') this.#fatal(error)
+    })
     this.metrics.tick(nowMs)
     this.load.tick()
     this.status.tick()

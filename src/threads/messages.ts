@@ -83,7 +83,7 @@ export type ShardInit = {
   readonly compression: Compression
   /** This shard's part of the node's rate. */
   readonly scrubBytesPerSecond: number
-  /** End of the log after a clean stop. Undefined if the last stop was not clean. */
+  /** Up to where the catalog says that the log was synced. */
   readonly syncedEnd: LogPosition | undefined
   /** Catalog data about this shard's tables. */
   readonly tables: Omit<CatalogTables, 'manifest' | 'stats'> & Pick<PinnedShard, 'rows' | 'stats'>

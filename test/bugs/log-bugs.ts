@@ -6,6 +6,7 @@ import { isGroup } from '../../src/engine/storage/log/log-group.ts'
 import { recoverLog } from '../../src/engine/storage/log/log-recovery.ts'
 import { LoggedTimes } from '../../src/engine/storage/log/logged-times.ts'
 import { PartitionDotSets } from '../../src/engine/storage/log/partition-dot-sets.ts'
+import { SyncedEnds } from '../../src/engine/storage/log/synced-ends.ts'
 import { Recycler } from '../../src/engine/storage/space/recycler.ts'
 import { ShardStore } from '../../src/engine/storage/store.ts'
 import type { Disk, DiskFile, Done } from '../../src/env.ts'
@@ -20,6 +21,11 @@ function syncingBy(disk: Disk, sync: (file: DiskFile, done: Done) => void): Disk
     openNow: (...args) => changed(disk.openNow(...args)),
     create: (path, bytes, done) => disk.create(path, bytes, (error, file) => done(error, file && changed(file))),
   })
+}
+
+const syncedEnds = {
+  file: 'test/engine/storage/log/synced-ends.test.ts',
+  name: 'Synced ends: after a crash at any disk call, damage is reported and a torn write is not',
 }
 
 export const bugs: readonly Bug[] = [
@@ -127,6 +133,20 @@ export const bugs: readonly Bug[] = [
       file: 'test/node/clean-stop.test.ts',
       name: 'A log whose newest segment is gone is refused after a clean stop; salvage keeps the rest',
     },
+  },
+  {
+    name: 'records the synced end of the log only at a start',
+    plant: () => wrap(SyncedEnds, 'tick', () => {}),
+    test: syncedEnds,
+  },
+  {
+    name: 'records an end of the log before its sync',
+    patch: {
+      file: 'src/engine/storage/store.ts',
+      find: 'this.partitions.onWritten()',
+      replace: '$&; this.#syncedEnd.store(this.log.writtenEnd)',
+    },
+    test: syncedEnds,
   },
   {
     name: 'starts without syncing the recovered log',

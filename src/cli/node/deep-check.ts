@@ -15,7 +15,7 @@ export const deepCheck: DeepCheck = async (directory) => {
     const detail = `${formatCount(records)} records, ${formatBytes(bytes)}`
     if (droppedBytes === 0) return { check, state: 'ok', detail }
     const torn = `${detail}; ${formatBytes(droppedBytes)} of a torn tail`
-    return { check, state: 'ok', detail: `${torn} that was never synced: the next start drops it` }
+    return { check, state: 'ok', detail: `${torn} after the last recorded sync: the next start drops it` }
   })
   return [...logs, await tablesVerdict(directory)]
 }

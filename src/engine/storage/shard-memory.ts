@@ -92,6 +92,11 @@ export const ControlWord = {
    * after a failure of the log, whose unpublished records may appear after a restart.
    */
   publishVersion: 164,
+  /**
+   * Up to where the log is on stable storage, in two words (log/synced-ends.ts). Unlike
+   * `syncedPosition`, it also moves with syncs of control records alone.
+   */
+  syncedEnd: 166,
   /** The shard's metrics, as 64-bit floats, from here to the end of the block. */
   metrics: 192,
 } as const

@@ -35,6 +35,7 @@ import { encodeActors, encodeTimes, sizeOfLargestRecord } from './log/log-contro
 import { isBefore, type LogPosition, type LogSeal, type LogSecret } from './log/log-group.ts'
 import type { Recovered, RecoveredLog } from './log/log-recovery.ts'
 import { LoggedTimes } from './log/logged-times.ts'
+import { SharedSyncedEnd } from './log/synced-ends.ts'
 import { segmentHead } from './log-metadata.ts'
 import { replayLog } from './log-replay.ts'
 import { Arena, slabWordMask, wordsPerSlabBits } from './memory/arena.ts'
@@ -66,7 +67,7 @@ export type ShardStoreOptions = MemoryBudgetOptions & {
   readonly actor: ActorId
   readonly preallocate: boolean
   readonly syncIntervalMs: number
-  /** End of the log at the last clean stop. Undefined after an unclean stop. */
+  /** Up to where the catalog says that the log was synced. */
   readonly syncedEnd?: LogPosition | undefined
   readonly partitionOfSlot: (slot: number) => number
   /** Whether a bucket was deleted. Its records are dropped when the store comes across them. */
@@ -91,6 +92,7 @@ export class ShardStore {
   readonly #control: Int32Array
   /** The control block, for its words that hold floats. */
   readonly #positions: Float64Array
+  readonly #syncedEnd: SharedSyncedEnd
 
   // The data in memory.
   readonly arena: Arena
@@ -151,6 +153,7 @@ export class ShardStore {
     this.#events = events
     this.#control = new Int32Array(memory.control)
     this.#positions = new Float64Array(memory.control)
+    this.#syncedEnd = new SharedSyncedEnd(memory.control)
     this.arena = new Arena(memory.arena)
     this.index = new HashIndex(memory.index, this.arena)
     this.live = new LiveRecords(this.arena)
@@ -298,6 +301,7 @@ export class ShardStore {
     })
     this.#positions[ControlWord.recoveredPosition / 2] = this.#log.syncedPosition
     this.#positions[ControlWord.syncedPosition / 2] = this.#log.syncedPosition
+    this.#syncedEnd.store(this.#log.syncedEnd)
     this.flusher = new Flusher(this, this.tables)
     this.budget.begin({ log: this.#log, tables: this.tables, flusher: this.flusher })
     this.partitions.recordDamage()
@@ -573,6 +577,7 @@ export class ShardStore {
       const failure = error ?? this.log.failure
       if (failure !== undefined) this.failAll(failure)
       else {
+        this.#syncedEnd.store(this.log.syncedEnd)
         // Other nodes store this position. Syncs of control records alone leave it unchanged, so
         // that an idle cluster stores nothing.
         if (through > this.#synced) this.announcePosition()

@@ -31,12 +31,12 @@ export async function checkLogs(directory: string): Promise<readonly LogFinding[
   const { log } = record
   if (log === undefined) return []
   const missing = missingLogParts(catalog, new HostDisk(directory), log)
-  return await checkLogsOf(directory, log, record.cleanEnds(log.generation), missing)
+  return await checkLogsOf(directory, log, record.syncedEnds(log.generation), missing)
 }
 
 /**
  * Reads the logs of all shards that the catalog describes. `ends`: positions up to which they were
- * synced at the last clean stop. Undefined if there was none. `missing`: see `missingLogParts`.
+ * synced, if the catalog records them. `missing`: see `missingLogParts`.
  */
 export async function checkLogsOf(
   directory: string,

@@ -13,6 +13,7 @@
  *                 present while acknowledged writes may not be on stable storage
  *   ends          { generation, ends: [{ sequence, bytes } ...] }
  *                 the end of each shard's log, from a clean stop or a checkpoint to the next start
+ *   synced        how far each shard's log is synced: engine/storage/log/synced-ends.ts
  *   file/PATH     a file of the log: log-files.ts
  *   row/, table/, flushed/
  *                 tables: table-manifest.ts, table-stats.ts and table-catalog.ts in engine/storage/tables/
@@ -41,6 +42,7 @@ import { impliedInVersion1 } from '../../cluster/topology/topology-shapes.ts'
 import { noUsers, type UserSet } from '../../cluster/topology/users.ts'
 import { Limits } from '../../config.ts'
 import type { LogPosition, LogSecret } from '../../engine/storage/log/log-group.ts'
+import { recordedEnds } from '../../engine/storage/log/synced-ends.ts'
 import type { Catalog, CatalogEdit } from '../../env.ts'
 import type { TopologyBucket } from '../../model/bucket-shape.ts'
 import { redisBucketName } from '../../model/names.ts'
@@ -80,6 +82,9 @@ export type ActorRow = {
 
 const topologyRowKey = 'topology/topology'
 const settingsRowKey = 'settings'
+
+/** Forgets the clean stop, so that the next start can tell whether this process run had one. */
+export const startEdit: CatalogEdit = { op: 'delete', key: 'ends' }
 
 function put(key: string, row: unknown): CatalogEdit {
   return { op: 'put', key, value: new TextEncoder().encode(JSON.stringify(row)) }
@@ -132,6 +137,11 @@ export class NodeRecord {
   cleanEnds(generation: number): readonly LogPosition[] | undefined {
     const row = this.#read<{ generation: number; ends: LogPosition[] }>('ends')
     return row?.generation === generation ? row.ends : undefined
+  }
+
+  /** Returns up to where each shard's log of this generation is known to be on stable storage. */
+  syncedEnds(generation: number): readonly LogPosition[] | undefined {
+    return this.cleanEnds(generation) ?? recordedEnds(this.#catalog, generation)
   }
 
   metadata(): Metadata {
@@ -231,10 +241,6 @@ export class NodeRecord {
     edits: readonly CatalogEdit[],
   ): Promise<void> {
     return this.putLog(log, [...edits, put('identity', identity), put('ends', { generation: log.generation, ends })])
-  }
-
-  clearEnds(): Promise<void> {
-    return this.#commit([{ op: 'delete', key: 'ends' }])
   }
 
   #read<Row>(key: string): Row | undefined {

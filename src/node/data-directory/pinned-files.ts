@@ -108,8 +108,7 @@ async function openOffline(dataDirectory: string): Promise<DirectoryPin> {
   const shards = Array.from({ length: log.shards }, (_, shard) => {
     const { manifest, stats, flushedThrough } = loadTables(catalog, shard, partitionsOf(shard, log.shards))
     const segments = offlineSegments(disk, logDirectoryOf(log.generation, shard))
-    // After a crash, only the log itself tells how far it was synced.
-    const syncedEnd = record.cleanEnds(log.generation)?.[shard] ?? { sequence: 0, bytes: 0 }
+    const syncedEnd = record.syncedEnds(log.generation)?.[shard] ?? { sequence: 0, bytes: 0 }
     return {
       segments,
       syncedEnd,

@@ -57,7 +57,7 @@ export async function reshard(options: ReshardOptions): Promise<LogRow> {
           seal: { crc32: nativeCrc32, ...present.secret },
           oldDirectories: range(present.shards).map((shard) => logDirectoryOf(present.generation, shard)),
           oldSegmentBytes: present.segmentBytes,
-          oldEnds: record.cleanEnds(present.generation),
+          oldEnds: record.syncedEnds(present.generation),
           newDirectories,
           newSegmentBytes: segmentBytes,
           salvage,

@@ -15,6 +15,7 @@ import { resyncAllEdit } from '../../../src/cluster/repair/resync-list.ts'
 import { readResyncList } from '../../../src/cluster/repair/resync-list-format.ts'
 import type { Topology } from '../../../src/cluster/topology/topology.ts'
 import { acceptorCodec } from '../../../src/cluster/topology/topology-log-store.ts'
+import type { LogPosition } from '../../../src/engine/storage/log/log-group.ts'
 import type { Catalog } from '../../../src/env.ts'
 import type { ActorId } from '../../../src/model/versions/version-set.ts'
 import { SimCatalog, type SimCatalogImage } from '../sim-catalog.ts'
@@ -33,6 +34,7 @@ type Snapshot = {
   readonly catalog: SimCatalogImage
   readonly actor: ActorId
   readonly mayMissWrites: boolean
+  readonly syncedEnd: LogPosition | undefined
 }
 
 /** Returns the catalog of a member's new directory. */
@@ -56,6 +58,8 @@ export abstract class SimMachine {
   actor: ActorId
   /** Whether the catalog says that writes below `sync` may be missing after a stop. */
   mayMissWrites = false
+  /** The log's end in the catalog. Here it follows each sync at once, which tests best for false alarms. */
+  syncedEnd: LogPosition | undefined
   /** Whether other nodes may know later writes of this node's actor. */
   needsNewActor = false
   /** Whether the node has started with its present disk before. */
@@ -256,6 +260,7 @@ export abstract class SimMachine {
       catalog: this.catalog.snapshot(),
       actor: this.actor,
       mayMissWrites: this.mayMissWrites,
+      syncedEnd: this.syncedEnd,
     }
   }
 
@@ -274,6 +279,7 @@ export abstract class SimMachine {
     this.catalog.restore(this.#snapshot.catalog)
     this.actor = this.#snapshot.actor
     this.mayMissWrites = this.#snapshot.mayMissWrites
+    this.syncedEnd = this.#snapshot.syncedEnd
     this.isRotten = false
     if (!isInPlace) this.moveDirectory()
   }
@@ -312,6 +318,7 @@ export abstract class SimMachine {
   loseDisk(): void {
     if (this.isUp) this.kill()
     this.disk.wipe()
+    this.syncedEnd = undefined
     this.isRotten = false
     this.catalog = newCatalog(this.random.fork(`catalog ${this.starts}`))
     this.founds = undefined

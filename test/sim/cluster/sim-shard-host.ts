@@ -8,6 +8,7 @@ import { Limits } from '../../../src/config.ts'
 import { FrameKind } from '../../../src/engine/frames/frame.ts'
 import { Shard } from '../../../src/engine/shard/shard.ts'
 import { isRetired, type KnownBuckets, retiresMore } from '../../../src/engine/storage/known-buckets.ts'
+import { SharedSyncedEnd } from '../../../src/engine/storage/log/synced-ends.ts'
 import { ControlWord, type ShardMemory, ShardState, showETagBase } from '../../../src/engine/storage/shard-memory.ts'
 import { ShardReader } from '../../../src/engine/storage/shard-reader.ts'
 import type { ShardStoreOptions } from '../../../src/engine/storage/store.ts'
@@ -120,6 +121,7 @@ export class SimShardHost {
         actor: this.#node.actor,
         preallocate: true,
         syncIntervalMs: this.#node.options.syncIntervalMs,
+        syncedEnd: this.#node.syncedEnd,
         partitionOfSlot,
         appliersOf,
         isRetiredBucket: (bucketId) => isRetired(this.buckets, bucketId),
@@ -203,6 +205,7 @@ export class SimShardHost {
       afterSync(() => {
         speed.recordSync(beganMs)
         finish()
+        if (isRunning()) this.#node.syncedEnd = new SharedSyncedEnd(run.thread.memory.control).load()
       })
     }
   }

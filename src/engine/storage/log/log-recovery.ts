@@ -2,14 +2,14 @@
  * Reads a shard's commit log back: loads the files into the arena byte for byte, checks the groups,
  * and visits the records, oldest first.
  *
- * Say a group at byte 900 of a segment has a wrong checksum. If a later header says that the log
- * was synced up to byte 2000, the disk has damaged it. If no header says more than 900, a crash
- * tore it.
+ * Say a group at byte 900 of a segment has a wrong checksum, or the file ends there. If a later
+ * header or the catalog (synced-ends.ts) says that the log was synced up to byte 2000, the disk has
+ * damaged it. If nothing says more than 900, a crash tore it.
  *
- * The result is a prefix of what was written. At the first bad group there are two cases:
- * - No valid header or marker says that this place was on stable storage. It is a torn tail, and
- *   the log ends here. Everything after it is dropped, including later segments, and marked as
- *   retired so that it never comes back.
+ * The result is a prefix of what was written. Where the valid groups end, there are two cases:
+ * - No valid header, no marker and no row of the catalog says that this place was on stable
+ *   storage. It is a torn tail, and the log ends here. Everything after it is dropped, including
+ *   later segments, and marked as retired so that it never comes back.
  * - Otherwise it is damage. Recovery stops with LOG_CORRUPT, names the file and offset, and changes
  *   nothing. With `salvage` it continues after the damage, and reports what was lost.
  */
@@ -51,7 +51,7 @@ export type RecoveredLog = LogState & {
 export type RecoveryOptions = SegmentFileOptions & {
   /** Continues after damage, instead of failing. */
   readonly salvage: boolean
-  /** Where a clean stop ended the log. It is on stable storage up to here, whatever its headers say. */
+  /** The end that the catalog records. The log is on stable storage up to here, whatever its headers say. */
   readonly syncedEnd?: LogPosition | undefined
   /** Only reads: nothing is marked, synced or changed. */
   readonly readOnly: boolean
@@ -131,7 +131,7 @@ class Recovery {
   /** Files whose content is dropped. They must be marked before anything new is written. */
   readonly #dropped: SegmentFile[] = []
   readonly #kept: SegmentFile[] = []
-  /** The highest position that a header, a marker or a clean stop proves to have been synced. */
+  /** The highest position that a header, a marker or the catalog proves to have been synced. */
   #synced: LogPosition = { sequence: 0, bytes: 0 }
   #sequenceMax = 0
   #records = 0
@@ -164,10 +164,7 @@ class Recovery {
     const wasRetired =
       this.#hasMarker(this.#synced.sequence) ||
       this.#files.some((loaded) => loaded.sequenceSeen === this.#synced.sequence && this.#isReused(loaded))
-    if (chain.length === 0 && isBefore(end, this.#synced) && !wasRetired) {
-      if (!this.#options.salvage) throw this.#corrupt(this.#options.directory, 0)
-      this.#damages.push({ path: this.#options.directory, from: 0, to: this.#synced.bytes })
-    }
+    if (chain.length === 0 && isBefore(end, this.#synced) && !wasRetired) this.#reportLostEnd()
     this.#sequenceMax = this.#findSequenceMax()
     return {
       segments: this.#kept.map(({ segment, sequence, logBytes }) => ({ segment, sequence, bytes: logBytes })),
@@ -374,7 +371,18 @@ class Recovery {
     // A later header may prove that the position at which the replay stopped was synced.
     if (!isNewest || reached < loaded.bytes) loaded.scan(reached)
     for (const other of this.#files) if (other.sequence > loaded.sequence) other.scan(0)
+    if (isNewest && this.#synced.sequence > loaded.sequence && loaded.usedBytesFrom(reached) === 0) {
+      this.#reportLostEnd()
+      return reached
+    }
     return this.#endAt(loaded, { sequence: loaded.sequence, bytes: reached }, limit)
+  }
+
+  /** Handles a log whose last synced segment is in no file. @throws LOG_CORRUPT without `salvage` */
+  #reportLostEnd(): void {
+    const path = `${this.#options.directory} (segment ${this.#synced.sequence})`
+    if (!this.#options.salvage) throw this.#corrupt(path, 0)
+    this.#damages.push({ path, from: 0, to: this.#synced.bytes })
   }
 
   /**
@@ -388,7 +396,9 @@ class Recovery {
     }
     if (!this.#options.salvage) throw this.#corrupt(loaded.path, position.bytes)
     const next = loaded.nextGroup(position.bytes + 4)
-    this.#damages.push({ path: loaded.path, from: position.bytes, to: next < 0 ? limit : next })
+    // A file that was cut ends before its log did.
+    const end = Math.max(limit, loaded.sequence === this.#synced.sequence ? this.#synced.bytes : 0)
+    this.#damages.push({ path: loaded.path, from: position.bytes, to: next < 0 ? end : next })
     if (next < 0 || next >= limit) return limit
     const reached = this.#replayGroups(loaded, next, limit)
     return reached >= limit ? limit : this.#endAt(loaded, { sequence: loaded.sequence, bytes: reached }, limit)

@@ -66,7 +66,7 @@ export type LogResharderOptions = {
   readonly seal: LogSeal
   readonly oldDirectories: readonly string[]
   readonly oldSegmentBytes: number
-  /** Where a clean stop ended the old logs, one per directory. Undefined if the last stop was not clean. */
+  /** Up to where the catalog says that the old logs were synced, one per directory. */
   readonly oldEnds?: readonly LogPosition[] | undefined
   /** One existing, empty directory per new shard. */
   readonly newDirectories: readonly string[]

@@ -6,6 +6,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../../src/base/seeded-random.ts'
+import type { LogPosition } from '../../../../src/engine/storage/log/log-group.ts'
 import { SimCrash, SimDisk } from '../../../sim/sim-disk.ts'
 import { textOf, toBytes } from '../../../support/bytes.ts'
 import { logDirectory } from '../../../support/engine/sim-store.ts'
@@ -28,6 +29,8 @@ class LogHistory {
   /** The segment whose retirement was interrupted, or 0. Its writes may be there or not. */
   #retiring = 0
   #number = 0
+  /** What the catalog records. Every other history has none, like a log of the previous release. */
+  #syncedEnd: LogPosition | undefined
 
   constructor(seed: number) {
     this.#seed = seed
@@ -80,6 +83,7 @@ class LogHistory {
     fixture.store.commit()
     this.#writes.push({ number, sequence: fixture.store.log.writtenEnd.sequence })
     if (sync) this.#synced = this.#writes.length
+    if (this.#seed % 2 === 1) this.#syncedEnd = fixture.store.log.syncedEnd
   }
 
   #retire({ store: { log } }: StoreFixture, segments: number): void {
@@ -118,7 +122,7 @@ class LogHistory {
 
   #interruptRecovery(): void {
     this.#disk.crashAtChange(this.#random.between(1, 14))
-    untilCrash(() => readLog(this.#disk, { readOnly: false }))
+    untilCrash(() => readLog(this.#disk, { readOnly: false, syncedEnd: this.#syncedEnd }))
     if (this.#random.chance(1, 4)) this.#disk.kill(this.#random)
     else this.#disk.crash(this.#random)
   }
@@ -126,7 +130,7 @@ class LogHistory {
   /** Recovers the log and returns its writes. They must be a prefix that has all synced ones. */
   #recover(step: string, options: Parameters<typeof readLog>[1] = {}): readonly Write[] {
     const what = `seed ${this.#seed}, ${step}`
-    const { error, log, records } = readLog(this.#disk, options)
+    const { error, log, records } = readLog(this.#disk, { ...options, syncedEnd: this.#syncedEnd })
     assert.equal(error?.message, undefined, `${what}: ${error?.message}`)
     assert.deepEqual(log!.damages, [], what)
     const found = records.map((record) => Number.parseInt(textOf(decodeLogged(record).set.versions[0]!.value), 10))
