@@ -481,7 +481,7 @@ export class Node {
       memories: () => this.memories,
       logger,
       catalogTimer: this.catalog.timer,
-      probe: () => this.workers.sendToWorkers({ type: 'probeDisk' }),
+      probe: () => this.workers.probeDisk(),
       becameFull: () => {
         this.#control.diskIsFull()
         // The disk may be full from the start, before there is a status.

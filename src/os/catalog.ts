@@ -1,7 +1,9 @@
 /**
  * Implements `Catalog` with an LMDB environment in its own directory. It holds little data, and
- * only one thread uses it. Reads are served from LMDB's pages. A commit calls back after LMDB has
- * synced it.
+ * only one thread uses it. A commit calls back after LMDB has synced it.
+ *
+ * Reads are served from a copy in memory. A reader of LMDB writes to a mapped lock file, which
+ * would block the thread for as long as the file system is frozen.
  *
  * LMDB has no checksums, so a row is stored as
  *
@@ -28,14 +30,16 @@
  * (directory-lock.ts).
  */
 
-import { closeSync, existsSync, fstatSync, mkdirSync, openSync, renameSync, rmSync } from 'node:fs'
+import { closeSync, existsSync, fstatSync, mkdirSync, openSync, renameSync, rmSync, write } from 'node:fs'
 import { dirname, join } from 'node:path'
+import { promisify } from 'node:util'
 import type { RootDatabase } from 'lmdb'
 import { assert } from '../base/assert.ts'
 import { otherFormat, reasonOf, SunwiseError } from '../base/errors.ts'
 import { StorageLimits } from '../config.ts'
 import type { Catalog, CatalogEdit, Done } from '../env.ts'
 import { catalogFileName, checkCatalogFile, readUsedPages } from './catalog-file.ts'
+import { CatalogRows } from './catalog-rows.ts'
 import { diskError, syncDirectoryNow, zeroFill } from './disk/disk.ts'
 import { DiskTimer } from './disk/disk-timer.ts'
 import { inheritOwner } from './disk/file-owner.ts'
@@ -80,6 +84,8 @@ export class HostCatalog implements Catalog {
   /** The data file stays open, because its path may lead to another store later. */
   readonly #descriptor: number
   readonly #isBlocking: boolean
+  /** The rows as they are stored, with their checksums. */
+  readonly #rows = new CatalogRows()
   readonly #queue: Pending[] = []
   #running: Promise<void> | undefined
   #failure: SunwiseError | undefined
@@ -115,6 +121,7 @@ export class HostCatalog implements Catalog {
       throw error instanceof SunwiseError ? error : diskError('open the catalog', directory, error)
     }
     try {
+      catalog.#load()
       catalog.#checkFormat()
     } catch (error) {
       await catalog.close()
@@ -123,7 +130,7 @@ export class HostCatalog implements Catalog {
     return catalog
   }
 
-  /** @throws CATALOG_CORRUPT if the row is damaged, DISK_FAILED if it cannot be read */
+  /** @throws CATALOG_CORRUPT if the row is damaged */
   get(key: string): Uint8Array | undefined {
     checkKey(key)
     return this.#get(key)
@@ -132,16 +139,7 @@ export class HostCatalog implements Catalog {
   /** @throws as `get` does */
   scan(prefix: string): [string, Uint8Array][] {
     assert(!this.#isClosed, 'A closed catalog must not be read')
-    const rows: [string, Uint8Array][] = []
-    try {
-      for (const { key, value } of this.#database.getRange(prefix === '' ? {} : { start: prefix })) {
-        if (!key.startsWith(prefix)) break
-        if (key !== formatKey) rows.push([key, this.#unseal(key, value)])
-      }
-    } catch (error) {
-      throw this.#readError(error)
-    }
-    return rows
+    return this.#rows.keysWith(prefix).flatMap((key) => (key === formatKey ? [] : [[key, this.#get(key)!]]))
   }
 
   commit(edits: readonly CatalogEdit[], done: Done): void {
@@ -188,6 +186,7 @@ export class HostCatalog implements Catalog {
 
   async #apply(edits: readonly CatalogEdit[]): Promise<SunwiseError | undefined> {
     try {
+      await untilThawed(this.#descriptor)
       await this.#reserveSpace(edits)
     } catch (error) {
       // LMDB was not touched, so the next commit may find space.
@@ -195,6 +194,10 @@ export class HostCatalog implements Catalog {
     }
     try {
       await applyEdits(this.#database, edits, this.#isBlocking)
+      for (const edit of edits) {
+        if (edit.op === 'put') this.#rows.put(edit.key, edit.value as Buffer)
+        else this.#rows.delete(edit.key)
+      }
       return undefined
     } catch (error) {
       const message = `Cannot commit to the catalog "${this.#directory}": ${reasonOf(error)}; restart the node`
@@ -223,6 +226,16 @@ export class HostCatalog implements Catalog {
     }
   }
 
+  #load(): void {
+    try {
+      for (const { key, value } of this.#database.getRange()) this.#rows.put(String(key), value)
+      this.#database.resetReadTxn()
+    } catch (cause) {
+      const message = `Cannot read the catalog "${this.#directory}": ${reasonOf(cause)}`
+      throw new SunwiseError('DISK_FAILED', message, { cause })
+    }
+  }
+
   #checkFormat(): void {
     const found = this.#get(formatKey)
     if (found === undefined) throw corrupt(this.#directory, 'it has no format row')
@@ -232,12 +245,8 @@ export class HostCatalog implements Catalog {
 
   #get(key: string): Uint8Array | undefined {
     assert(!this.#isClosed, 'A closed catalog must not be read')
-    try {
-      const row = this.#database.get(key)
-      return row === undefined ? undefined : this.#unseal(key, row)
-    } catch (error) {
-      throw this.#readError(error)
-    }
+    const row = this.#rows.get(key)
+    return row === undefined ? undefined : this.#unseal(key, row)
   }
 
   #unseal(key: string, row: Buffer): Uint8Array {
@@ -246,12 +255,6 @@ export class HostCatalog implements Catalog {
       throw corrupt(this.#directory, `the checksum of row "${key}" is wrong; restore a backup`)
     }
     return value
-  }
-
-  #readError(error: unknown): SunwiseError {
-    if (error instanceof SunwiseError) return error
-    const message = `Cannot read the catalog "${this.#directory}": ${reasonOf(error)}; restart the node`
-    return new SunwiseError('DISK_FAILED', message, { cause: error })
   }
 }
 
@@ -346,6 +349,15 @@ async function createCatalog(directory: string, isBlocking: boolean): Promise<vo
   syncDirectoryNow(unfinished)
   renameSync(unfinished, directory)
   syncDirectoryNow(dirname(directory))
+}
+
+/**
+ * Waits while the file system is frozen, by writing zero bytes. LMDB's writer would wait in a page
+ * fault of its lock file instead. Older kernels hold the lock of the address space during such a
+ * fault, and that stops every thread that maps memory.
+ */
+async function untilThawed(descriptor: number): Promise<void> {
+  await promisify(write)(descriptor, new Uint8Array(0), 0, 0, 0)
 }
 
 /** Extends a file with synced zeros to at least `bytes`. The file is unchanged after an error. */

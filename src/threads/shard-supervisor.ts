@@ -202,6 +202,12 @@ export class ShardSupervisor {
     for (const shard of this.all) if (shard.isUp) this.#post(shard, message)
   }
 
+  /** Makes one worker probe the disk. A probe that hangs occupies a thread of the pool, which logins need too. */
+  probeDisk(): void {
+    const first = this.all.find(({ isUp }) => isUp)
+    if (first !== undefined) this.#post(first, { type: 'probeDisk' })
+  }
+
   /**
    * Makes every shard pin its files. A shard that has pinned files already reports the
    * current ones. Rejects if a shard is down or crashes.

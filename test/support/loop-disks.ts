@@ -32,7 +32,7 @@ const fails = (script: string): boolean => spawnSync('sh', ['-c', script], { env
 export function lacksLoopDisks(): SkipReason {
   return (
     (process.getuid?.() !== 0 && 'power cuts need root') ||
-    lacksProgram('mkfs.xfs', 'xfs_io', 'mkfs.ext4', 'losetup', 'nsenter', 'setpriv') ||
+    lacksProgram('mkfs.xfs', 'xfs_io', 'mkfs.ext4', 'fsfreeze', 'losetup', 'nsenter', 'setpriv') ||
     lacksWrapper(['unshare', '-m']) ||
     (fails('test -b "$(losetup --find)"') && 'power cuts need loop devices') ||
     (fails('grep -qw xfs /proc/filesystems || modprobe -n xfs') && 'power cuts need a kernel with XFS')
@@ -93,6 +93,13 @@ export class LoopDisks implements AsyncDisposable {
   cutPower(): void {
     // Without the mount, this would shut down the file system of the host.
     this.#run('mountpoint -q outer; xfs_io -x -c shutdown outer')
+  }
+
+  /** Freezes a disk's file system, as for a snapshot. Dispose of the result before ending a process that uses it. */
+  freeze(name: string): Disposable {
+    // Without the mount, this would freeze the file system of the host.
+    this.#run(`mountpoint -q ${name}; fsfreeze --freeze ${name}`)
+    return { [Symbol.dispose]: () => this.#run(`fsfreeze --unfreeze ${name}`) }
   }
 
   /** Mounts the disks again, which replays their journals. No file on them may be open. */

@@ -24,7 +24,7 @@ export type DiskMonitorOptions = {
   /** Called when the disk has become full. */
   readonly becameFull: () => void
   readonly catalogTimer: DiskTimer
-  /** Makes the shards probe the disk. */
+  /** Makes a shard probe the disk. */
   readonly probe: () => void
 }
 

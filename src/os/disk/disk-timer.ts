@@ -89,6 +89,16 @@ export class DiskTimer {
     Atomics.add(this.words, Word.blockingCalls, 1)
   }
 
+  /** Runs a call that may wait for the disk, so that the thread does not count as hung meanwhile. */
+  blocking<Result>(call: () => Result): Result {
+    this.beginBlocking()
+    try {
+      return call()
+    } finally {
+      this.endBlocking()
+    }
+  }
+
   /** Starts to time a call on the thread pool, which counts as slow after `slowMs`. See `PendingCall`. */
   begin(slowMs: number, sinceMs?: number): PendingCall {
     const call = { leftMs: slowMs, sinceMs }

@@ -167,7 +167,7 @@ export class HostDisk implements Disk {
     const full = this.#resolve(path)
     try {
       this.#checkRoot()
-      unlinkSync(full)
+      this.timer.blocking(() => unlinkSync(full))
     } catch (error) {
       const code = codeOf(error)
       if (code === 'ENOENT') return
@@ -187,7 +187,7 @@ export class HostDisk implements Disk {
   syncDirectoryNow(path: string): void {
     try {
       this.#checkRoot()
-      syncDirectoryNow(this.#resolve(path))
+      this.timer.blocking(() => syncDirectoryNow(this.#resolve(path)))
     } catch (error) {
       throw final(diskError('sync directory', path, error))
     }
@@ -261,7 +261,7 @@ export class HostDisk implements Disk {
     const full = this.#resolve(path)
     try {
       this.#checkRoot()
-      const descriptor = openSync(full, flags, fileMode)
+      const descriptor = this.timer.blocking(() => openSync(full, flags, fileMode))
       try {
         this.#checkRoot()
       } catch (error) {
@@ -547,7 +547,7 @@ class HostFile implements DiskFile {
     this.#isClosed = true
     if (this.#inFlight > 0) return
     try {
-      closeSync(this.handle)
+      this.#disk.timer.blocking(() => closeSync(this.handle))
     } catch (error) {
       throw final(diskError('close', this.path, error))
     }

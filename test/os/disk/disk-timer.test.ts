@@ -1,4 +1,6 @@
 import assert from 'node:assert/strict'
+import fs from 'node:fs'
+import { syncBuiltinESMExports } from 'node:module'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { StorageLimits } from '../../../src/config.ts'
@@ -6,7 +8,13 @@ import { HostCatalog } from '../../../src/os/catalog.ts'
 import { monotonicMsAt } from '../../../src/os/clock.ts'
 import { HostDisk } from '../../../src/os/disk/disk.ts'
 import { DiskTimeline, overlapMs } from '../../../src/os/disk/disk-timeline.ts'
-import { DiskTimer, hadSlowCall, markBlockingCall, takeSyncMs } from '../../../src/os/disk/disk-timer.ts'
+import {
+  DiskTimer,
+  hadSlowCall,
+  isBlockedOnDisk,
+  markBlockingCall,
+  takeSyncMs,
+} from '../../../src/os/disk/disk-timer.ts'
 import { performance as realTime } from '../../../src/os/real-time.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 
@@ -27,6 +35,29 @@ test('A blocking call is slow if it spans two samples, or ends late', (t) => {
   nowMs += StorageLimits.diskSlowMs
   assert.ok(isSlowDuring(timer, () => timer.endBlocking()))
   assert.ok(!isSlowDuring(timer, () => {}))
+})
+
+test('A thread that creates, closes or removes a file waits for the disk, and so does not count as hung', (t) => {
+  const disk = new HostDisk(temporaryDirectory(t))
+  const untimed: string[] = []
+  for (const name of ['openSync', 'closeSync', 'unlinkSync', 'fsyncSync'] as const) {
+    const original = fs[name]
+    t.mock.method(fs, name, (...args: unknown[]) => {
+      if (!isBlockedOnDisk(disk.timer.words)) untimed.push(name)
+      return Reflect.apply(original, fs, args)
+    })
+  }
+  syncBuiltinESMExports()
+  try {
+    disk.createNow('file').close()
+    disk.removeNow('file')
+    disk.syncDirectoryNow('')
+  } finally {
+    t.mock.restoreAll()
+    syncBuiltinESMExports()
+  }
+  assert.deepEqual(untimed, [])
+  assert.ok(!isBlockedOnDisk(disk.timer.words))
 })
 
 test('A pending sync, new file or catalog commit is slow from its limit until it ends', async (t) => {
