@@ -67,6 +67,11 @@ export function versionsText({ oldest, newest }: VersionRange): string {
   return oldest === newest ? `cluster version ${oldest}` : `cluster versions ${oldest} to ${newest}`
 }
 
+/** Returns why a request is refused while an earlier cluster version is active. */
+export function needsVersion(version: number): string {
+  return `it needs cluster version ${version}. Run "sunwise cluster upgrade" first`
+}
+
 /** Returns the error for files of a build that had no cluster version yet, or another form of version 1. */
 export function unreleasedDirectory(what: string): SunwiseError {
   const advice = 'Export or back up its data with that build, and load it into an empty store: see CHANGELOG.md'

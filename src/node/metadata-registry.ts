@@ -5,7 +5,7 @@
  */
 import { SunwiseError } from '../base/errors.ts'
 import type { EventOf } from '../base/events.ts'
-import { firstVersionWith } from '../cluster/cluster-version.ts'
+import { firstVersionWith, needsVersion } from '../cluster/cluster-version.ts'
 import { bucketInForce, withBucket, withBuiltInBuckets, withoutBucket } from '../cluster/topology/buckets.ts'
 import { checkRequester } from '../cluster/topology/requester.ts'
 import {
@@ -140,7 +140,7 @@ export class MetadataRegistry {
     await this.#change(requester, (before) => {
       if (before.redisBucket === redisBucket) return refusal('NO_CHANGE', 'This bucket is Redis database 0 already')
       if (this.#options.record.version.active >= firstVersionWith.redisBucket) return { redisBucket }
-      const why = `it needs cluster version ${firstVersionWith.redisBucket}. Run "sunwise cluster upgrade" first`
+      const why = needsVersion(firstVersionWith.redisBucket)
       return refusal('NOT_PREPARED', `Cannot make the bucket "${redisBucket}" Redis database 0: ${why}`)
     })
   }
@@ -154,7 +154,7 @@ export class MetadataRegistry {
     await this.#change(requester, (before) => {
       const cannot = 'Cannot keep fencing tokens growing'
       if (this.#options.record.version.active < firstVersionWith.restoredSettings) {
-        const why = `it needs cluster version ${firstVersionWith.restoredSettings}. Run "sunwise cluster upgrade" first`
+        const why = needsVersion(firstVersionWith.restoredSettings)
         return refusal('NOT_PREPARED', `${cannot}: ${why}`)
       }
       const etagBase = nextETagBase({ wallMs, own: before.etagBase ?? 0, backedUp })

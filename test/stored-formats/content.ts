@@ -20,7 +20,7 @@ export function runCommand(directory: string, words: readonly string[], input: s
 }
 
 /** The directory is that of a cluster of one node, so that it has the rows of a member too. */
-export const serverFlags = ['--peer', '127.0.0.1:0', '--shards', '1', '--memory', '96mb']
+export const serverFlags = ['--peer', '127.0.0.1:0', '--insecure', '--shards', '1', '--memory', '96mb']
 export const admin = { name: 'ada', password: 'a stored password' }
 
 const expiresAtMs = Date.UTC(2100, 0)

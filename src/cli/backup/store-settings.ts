@@ -41,7 +41,7 @@ export async function raiseFencingTokens({ client, retry, note }: SettingsTarget
     const risk = 'warning: fencing tokens may be lower than before, so a protected resource may refuse new holders'
     if (error.code === 'CONFLICT') return note(`${risk}. ${error.message}, and repeat the restore`)
     if (error.code !== 'ROUTE_NOT_FOUND') throw error
-    return note(`${risk}. Upgrade all nodes, run "sunwise cluster upgrade", and repeat the restore`)
+    return note(`${risk}. Upgrade the store to this release, and repeat the restore`)
   }
 }
 

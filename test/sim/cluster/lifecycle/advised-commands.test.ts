@@ -394,7 +394,7 @@ adviceTest('the log about a fork: the command is a change of the cluster', [advi
 
 test('Each command that the status advises, and each advised change of the cluster, has a case', () => {
   const cwd = `${import.meta.dirname}/../../../../src`
-  const onlyReads = /sunwise (cluster members|cluster replicas"|status|version|top)/g
+  const onlyReads = /sunwise (cluster members|cluster (replicas|heal-after)"|status|version|top)/g
   const isNoAdvice = /^\s*(\/\/|\/?\*)|cannot be rolled back after/
   const lines = globSync('**/*.{ts,tsx}', { cwd }).flatMap((path) => {
     const command = /status|healing/.test(path) ? /sunwise [a-z$]/ : /sunwise cluster [a-z$]/
