@@ -422,7 +422,7 @@ export function buildProgram(terminal: Terminal, machinery: Machinery, done: (co
       '--overwrite',
       'restore although the store has keys: replace those of the backup, and delete those that its increment deletes',
     )
-    .option('--users', 'restore users and tokens even if the backup is of this store, which may have removed them')
+    .option('--users', 'restore users and tokens even if this store may have removed them since the backup')
     .option('--no-users', 'leave out users and tokens')
     .option('--salvage', 'restore the intact parts of a damaged backup, name what is lost, and then exit with 1')
   addOffline(
