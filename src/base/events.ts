@@ -16,7 +16,8 @@ export type EventFields = Readonly<Record<string, string | number | boolean | un
 /** What to do with a node that was removed. The log and the status both say it. */
 export const removedAdvice = {
   handingOver: 'keep it running until it reports that it has handed over all data',
-  handedOver: 'this node has handed over all data: stop it, or run "sunwise cluster add" at this node to rejoin',
+  handedOver:
+    'this node has handed over all data: stop it, or run "sunwise cluster add" with its own --endpoint to rejoin',
   evicted:
     'keep it running: it hands over what only it has, and then joins again by itself, unless a running member has its name',
   /** `node` is the node's id. */

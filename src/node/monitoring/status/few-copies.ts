@@ -39,7 +39,7 @@ export function fewCopiesNotes(topology: Topology, buckets: readonly BucketLevel
     const missing = wanted - planned
     const cure = `Add ${missing === 1 ? 'a node' : `${missing} nodes`}${where && ' there'} to get ${wanted} copies`
     const failures = failureSentences(isGrowing ? topology : settledOf(topology), site, buckets, isUp)
-    const advice = [...failures, missing > 0 ? cure : `Then they have ${wanted} copies`].join('. ')
+    const advice = [...failures, missing > 0 ? cure : `After the move, each key has ${wanted} copies`].join('. ')
     return [{ kind: 'fewCopies', site, copies, message, advice }]
   })
 }
@@ -85,8 +85,11 @@ function failureSentences(topology: Topology, site: string, buckets: readonly Bu
   const degraded = degrades.length > 0 ? `, and degrade ${listOf(degrades)}` : ''
   const further = Map.groupBy(failures, (failure) => listOf(failure.stops.filter((text) => !stops.includes(text))))
   further.delete('')
+  const ofAny = `${subject} would stop ${listOf(stops) || 'no bucket'}${degraded}`
+  // "No bucket" would be false if the failure of some nodes stops one.
+  const ofAnyAtLeast = degrades.length > 0 ? [`${subject} would degrade ${listOf(degrades)}`] : []
   return [
-    `${subject} would stop ${listOf(stops) || 'no bucket'}${degraded}`,
+    ...(stops.length === 0 && further.size > 0 ? ofAnyAtLeast : [ofAny]),
     ...[...further].map(([what, some]) => {
       const names = some.map(({ name }) => name).join(' or ')
       return `The failure of ${names} would ${stops.length > 0 ? 'also ' : ''}stop ${what}`
