@@ -511,8 +511,8 @@ async function checkLateDelivery(cluster: TorturedCluster, applications: readonl
 
 test('Every recipe with code has a check with concurrent calls', () => {
   assert.deepEqual(
-    // test/compat/tracing.test.ts checks that page, because it needs other packages.
-    readdirSync(recipes).filter((name) => name !== 'tracing.md' && programOf(name) !== ''),
+    // Two pages have their own tests: change-shape.test.ts and test/compat/tracing.test.ts.
+    readdirSync(recipes).filter((name) => !['change-shape.md', 'tracing.md'].includes(name) && programOf(name) !== ''),
     Object.keys(checks),
   )
 })
