@@ -440,7 +440,7 @@ export function buildProgram(terminal: Terminal, machinery: Machinery, done: (co
   addDirectory('verify', 'check all tables and logs of a data directory for damage', ofDirectories('verifyCommand'))
   const bucket = program.command('bucket').description('list, create, change and delete buckets')
   const addBucket = adderOf(bucket, connectionSettings)
-  addBucket('list', 'list the buckets and their properties', ofBuckets('bucketListCommand'))
+  addBucket('list', 'list the buckets with their properties and estimated sizes', ofBuckets('bucketListCommand'))
   addBucket('create <name>', 'create a bucket, or change its properties', ofBuckets('bucketCreateCommand'))
     .alias('put')
     .option(

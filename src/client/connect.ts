@@ -112,9 +112,14 @@ export function connect(first: unknown, others?: object): Client {
 }
 
 /** A bucket as the server describes it. */
-type BucketJson = Omit<BucketInfo, 'ttlMs'> & { readonly ttl: string | null }
+type BucketJson = Omit<BucketInfo, 'ttlMs'> & {
+  readonly ttl: string | null
+  readonly keys?: number
+  readonly bytes?: number
+}
 
-function infoOf({ ttl, ...others }: BucketJson): BucketInfo {
+/** Leaves out the size, so that the result is that of the library, and `putBucket` takes its properties. */
+function infoOf({ ttl, keys: _keys, bytes: _bytes, ...others }: BucketJson): BucketInfo {
   return { ...others, ttlMs: ttl === null ? null : (parseDurationMs(ttl) ?? null) }
 }
 

@@ -348,7 +348,8 @@ export class Node {
   }
 
   #servingInitOf(serving: Serving): ServingInit {
-    return { ...serving, nodeId: this.identity.nodeId, warnings: this.status.warnings, storeId: this.#storeId }
+    const { warnings, sizes } = this.status
+    return { ...serving, nodeId: this.identity.nodeId, warnings, bucketSizes: sizes.memory, storeId: this.#storeId }
   }
 
   /** Reasons to send requests to another node. Empty when all shards serve. */
@@ -503,6 +504,7 @@ export class Node {
         impacts: () => this.status.impacts(),
         problems: () => [...new Set(this.status.findings.map(({ kind }) => kind))],
         buckets: () => this.load.bucketSeries(),
+        bucketShares: () => this.status.bucketShares(),
         refusals: () => this.load.refusalTotals(),
         droppedBroadcasts: droppedBroadcastsOf(this.#broadcastMemory),
       }),

@@ -5,7 +5,7 @@ import { createLoginMemory } from '../server/auth/verified-passwords.ts'
 import { serverLimitsOf } from '../server/services.ts'
 import type { ServingInit } from '../threads/messages.ts'
 
-export type Serving = Omit<ServingInit, 'nodeId' | 'warnings' | 'storeId'>
+export type Serving = Omit<ServingInit, 'nodeId' | 'warnings' | 'bucketSizes' | 'storeId'>
 
 /** Without `settings`, the node has no address, and only commands reach it, in its data directory. */
 export function servingOf(config: Config, settings: Partial<Serving> = {}): Serving {

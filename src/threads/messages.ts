@@ -110,6 +110,8 @@ export type ServingInit = {
   readonly nodeId: string
   /** A `SharedText` with the warnings of `/readyz`, one per line. */
   readonly warnings: SharedArrayBuffer
+  /** The memory of `SharedSizes`. */
+  readonly bucketSizes: SharedArrayBuffer
   /** A `SharedText` with the id of the store. It is empty until the node has one, and then never changes. */
   readonly storeId: SharedArrayBuffer
   readonly limits: ServerLimits

@@ -11,28 +11,41 @@ import {
   textOption,
 } from '../command-context.ts'
 import { type Row, rowsOf, show } from '../document.ts'
-import { parseBytes } from '../quantity.ts'
+import { formatBytes, formatCount, parseBytes } from '../quantity.ts'
 import { note, readLine } from '../terminal.ts'
 import { textTable } from '../text-table.ts'
 
-/** Lists the buckets with their properties. */
+/** Returns the cells of a bucket by column. A cell is undefined if it does not apply, or the server has not sent it. */
+function cellsOf(bucket: Row): Row {
+  const { name, consistency, r, w, conflict, durability, ttl, valueBytesMax, nonAtomicMulti, keys, bytes } = bucket
+  const isStrong = consistency === 'strong'
+  return {
+    name,
+    consistency,
+    r,
+    w: isStrong ? undefined : w,
+    conflict: isStrong ? undefined : conflict,
+    durability,
+    ttl,
+    valueBytesMax,
+    nonAtomicMulti,
+    nonExclusiveNx: conflict === 'merge' ? bucket['nonExclusiveNx'] : undefined,
+    keys: typeof keys === 'number' ? formatCount(keys) : undefined,
+    bytes: typeof bytes === 'number' ? formatBytes(bytes) : undefined,
+  }
+}
+
+/** Lists the buckets with their properties and estimated sizes. */
 export async function bucketListCommand(context: CommandContext): Promise<void> {
   const document = (await clientOf(context).buckets()) as Row
   await show(context, document, () => {
-    const columns = [
-      'name',
-      'consistency',
-      'r',
-      'w',
-      'conflict',
-      'durability',
-      'ttl',
-      'valueBytesMax',
-      'nonAtomicMulti',
-      'nonExclusiveNx',
-    ]
-    const rows = rowsOf(document, 'buckets').map((bucket) => columns.map((column) => bucket[column]))
-    return textTable(columns, rows)
+    const rows = rowsOf(document, 'buckets').map(cellsOf)
+    const isShown = (column: string): boolean => column === 'name' || rows.some((row) => row[column] !== undefined)
+    const columns = Object.keys(cellsOf({})).filter(isShown)
+    return textTable(
+      columns,
+      rows.map((row) => columns.map((column) => row[column])),
+    )
   })
 }
 

@@ -19,6 +19,7 @@ import type { MemberLifecycle } from '../../member/lifecycle/member-lifecycle.ts
 import type { ClusterMember } from '../../member/member.ts'
 import { compareNames, defaultSiteName } from '../../model/names.ts'
 import type { MemberLoad } from '../monitoring/load/load-monitor.ts'
+import type { SizesInput, UsageReport } from '../monitoring/status/bucket-sizes.ts'
 import { type ImpactInput, isImpaired, type NodeCondition, unimpaired } from '../monitoring/status/impact.ts'
 import { type DatedFinding, dated, type Finding, listOf } from '../monitoring/status/problems.ts'
 import { isLasting, slownessDetail } from '../monitoring/status/slowness.ts'
@@ -131,6 +132,14 @@ export class MemberObserver implements MemberView, MemberLoad {
       }
     })
     return { partitions, nodes }
+  }
+
+  lastUsage(own: UsageReport): Omit<SizesInput, 'buckets'> | undefined {
+    const topology = this.#options.member()?.topology
+    if (topology === undefined) return undefined
+    const reportOf = (nodeId: string) => (nodeId === this.#options.nodeId ? own : this.#currentReportOf(nodeId))
+    const nodes = topology.members.map(({ nodeId }) => ({ nodeId, report: reportOf(nodeId) }))
+    return { partitions: topology.partitions, nodes, receivers: addedNodesOf(topology) }
   }
 
   findings(): readonly Finding[] {
@@ -274,7 +283,6 @@ export class MemberObserver implements MemberView, MemberLoad {
       const healing = isUp(nodeId) ? undefined : healingOf(topology, node, reports, member.peers.reachability, starting)
       return { ...facts, healing, report, lastReport, isUnreadable: isUnreadable(nodeId) }
     })
-    const moving = partitions.filter(({ old, new: added }) => added !== old)
     return {
       node: this.name,
       epoch,
@@ -285,7 +293,7 @@ export class MemberObserver implements MemberView, MemberLoad {
       nodes: members.some(({ nodeId }) => nodeId === this.#options.nodeId) ? nodes : [...nodes, ...alone().nodes],
       refused: refused.filter(({ nodeId }) => nodeId !== this.#options.nodeId),
       findings: [...findings, ...refused.map((node) => refusalFindingOf(node, nodes, atMs))],
-      receivers: new Set(moving.flatMap(({ old, new: added }) => added.filter((nodeId) => !old.includes(nodeId)))),
+      receivers: addedNodesOf(topology),
       topology,
       waitingNotes: waitingNotes(topology, (nodeId) => member.isAlive(nodeId)),
     }
@@ -472,4 +480,10 @@ function gatherAt(
 function offsetText(offsetMs: number): string {
   const seconds = Math.abs(offsetMs) / 1000
   return `${seconds < 10 ? seconds.toFixed(1) : Math.round(seconds)} s ${offsetMs < 0 ? 'ahead of' : 'behind'}`
+}
+
+/** Returns the nodes that a move adds to some partition, in any of its stages. */
+function addedNodesOf({ partitions }: Topology): Set<string> {
+  const moving = partitions.filter(({ old, new: added }) => added !== old)
+  return new Set(moving.flatMap(({ old, new: added }) => added.filter((nodeId) => !old.includes(nodeId))))
 }

@@ -87,12 +87,12 @@ test('Client and server understand each other (nightly)', async () => {
   )
   assert.match(
     await sunwise('bucket', 'list'),
-    /^long +available +prefer-quorum +all +siblings +- +7d +65536 +false +false$/m,
+    /^long +available +prefer-quorum +all +siblings +- +7d +65536 +false +0 +0 B$/m,
   )
   assert.match(await sunwise('bucket', 'put', 'long', '--non-atomic-multi'), /^0 .*changed/)
-  assert.match(await sunwise('bucket', 'list'), /^long .* 65536 +true +false$/m)
+  assert.match(await sunwise('bucket', 'list'), /^long .* 65536 +true +0 +0 B$/m)
   assert.match(await sunwise('bucket', 'create', 'exact', '--consistency', 'strong'), /^0 .*created/)
-  assert.match(await sunwise('bucket', 'list'), /^exact +strong +quorum +quorum +siblings +sync /m)
+  assert.match(await sunwise('bucket', 'list'), /^exact +strong +quorum +- +- +sync /m)
   await client.deleteBucket('exact')
   assert.match(await sunwise('bucket', 'delete', 'long'), /^2 .*--yes/)
   assert.match(await sunwise('bucket', 'delete', 'long', '--yes'), /^0 .*deleted/)

@@ -168,6 +168,8 @@ test('Load: SLOWLOG and the metrics have all threads and protocols, no values, a
   assert.match(metrics, /^sunwise_slow_requests_total\{protocol="redis"\} 6$/m)
   const limited = await textAs('app', '/metrics')
   assert.match(limited, /^sunwise_bucket_requests_total\{bucket="default",result="client_error"\} 1$/m)
+  assert.match(metrics, /^sunwise_bucket_keys\{bucket="db0"\} /m)
+  assert.match(limited, /^sunwise_bucket_bytes\{bucket="default"\} /m)
   assert.doesNotMatch(limited, /bucket="db0"/)
   const keysFor = async (user: string) =>
     (JSON.parse(await textAs(user, '/v1/load')) as ClusterLoad).keys.map(({ key }) => key)

@@ -77,6 +77,7 @@ export class Harness {
   readonly logged: string[] = []
   readonly live: string[] = []
   readonly ready: string[] = []
+  readonly bucketSizes = new Map<string, { keys: number; bytes: number }>()
   readonly warnings: string[] = []
   readonly options: HttpServerOptions
   readonly server: HttpServer
@@ -119,6 +120,7 @@ export class Harness {
       clusterVersion: () => 1,
       upgrade: (_, done) => done(undefined, { previous: 1, clusterVersion: 1 }),
       status: (sinceMs, { name }, done) => done(undefined, { ...emptyStatus, atMs: sinceMs ?? 0, summary: name }),
+      bucketSizes: () => this.bucketSizes,
       metrics: async () => 'metric 1\n',
       load: {
         gather: ({ name }, done) =>

@@ -36,6 +36,7 @@ import { BucketColumn, durationBoundsMs, results } from '../../../server/load/bu
 import { otherCommands } from '../../../server/load/refusal-ring.ts'
 import type { PeerTraffic } from '../../transport/peer-counters.ts'
 import type { RefusalTotal } from '../load/recent-refusals.ts'
+import type { BucketShare } from '../status/bucket-sizes.ts'
 import type { BucketSeries } from './bucket-labels.ts'
 import type { HealingFigures } from './healing-figures.ts'
 import { type Histogram, type Metric, rowsOf } from './metric.ts'
@@ -45,6 +46,7 @@ export type MetricSources = {
   readonly controls: readonly SharedArrayBuffer[]
   readonly clients: readonly ClientTotals[]
   readonly buckets: readonly BucketSeries[]
+  readonly bucketShares: readonly BucketShare[]
   readonly refusals: readonly RefusalTotal[]
   readonly disk: Pick<DiskReserve, 'isFull' | 'freeBytes' | 'reserveBytes'>
   readonly isDiskStalled: boolean
@@ -93,6 +95,10 @@ const listener = rowsOf(
   byProtocol,
 )
 const bucket = rowsOf(({ buckets }: MetricSources) => buckets, { name: 'bucket', of: ({ label }) => label })
+const bucketShare = rowsOf(({ bucketShares }: MetricSources) => bucketShares, {
+  name: 'bucket',
+  of: ({ name }) => name,
+})
 /** The series of `otherCommands` always exist, so that a query finds the metric before the first refusal. */
 const refusedCommand = rowsOf(
   ({ refusals }: MetricSources) => {
@@ -265,6 +271,16 @@ export const metricTable = {
     node('nodejs_heap_used_bytes', 'JavaScript heap of the node thread', () => getHeapStatistics().used_heap_size),
   ],
   Storage: [
+    bucketShare(
+      'sunwise_bucket_keys',
+      'Estimated keys of a bucket on this node, divided by the number of replicas. Sum it over all nodes',
+      ({ keys }) => keys,
+    ),
+    bucketShare(
+      'sunwise_bucket_bytes',
+      'Estimated bytes of those keys and their values, without compression, divided likewise',
+      ({ bytes }) => bytes,
+    ),
     control('sunwise_shard_up', '1 if the shard serves', (words) =>
       Number(Atomics.load(words, ControlWord.state) === ShardState.up),
     ),

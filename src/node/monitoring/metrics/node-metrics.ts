@@ -22,6 +22,7 @@ type NodeSources = Pick<
   readonly impacts: () => MetricSources['impacts']
   readonly problems: () => MetricSources['problems']
   readonly buckets: () => MetricSources['buckets']
+  readonly bucketShares: () => MetricSources['bucketShares']
   readonly refusals: () => MetricSources['refusals']
 }
 
@@ -57,6 +58,7 @@ export class NodeMetrics {
       impacts: node.impacts(),
       problems: node.problems(),
       buckets: node.buckets(),
+      bucketShares: node.bucketShares(),
       refusals: node.refusals(),
       degradedCount: (operation) => degradedCountOf(this.counterMemory, operation),
       clients: ClientTotals.ofServed(this.counterMemory),

@@ -7,23 +7,24 @@ import { noUsage, sumUsage } from '../../../engine/storage/bucket-usage.ts'
 import { compareNames } from '../../../model/names.ts'
 import type { ImpactInput } from './impact.ts'
 
-type SizesInput = Omit<ImpactInput, 'nodes'> & {
-  readonly nodes: readonly { readonly nodeId: string; readonly report: NodeReport | undefined }[]
+export type UsageReport = Pick<NodeReport, 'usage' | 'impaired' | 'backlogs'>
+
+export type SizesInput = Omit<ImpactInput, 'nodes'> & {
+  readonly nodes: readonly { readonly nodeId: string; readonly report: UsageReport | undefined }[]
   /** The nodes that moves bring data to. */
   readonly receivers: ReadonlySet<string>
+}
+
+/** Returns whether a node's data matches the topology. During a move or a resync, it holds more or less than its share. */
+function isSettled(nodeId: string, { impaired, backlogs }: UsageReport, receivers: ReadonlySet<string>): boolean {
+  const isWhole = impaired.offline.length + impaired.resyncing.length === 0
+  return isWhole && !receivers.has(nodeId) && !backlogs.some(({ kind }) => kind === 'leftOver')
 }
 
 /** Divides what the nodes hold by how many times they cover the ring, so that each key counts once. */
 export function bucketSizesOf({ partitions, buckets, nodes, receivers }: SizesInput): BucketSize[] {
   const up = nodes.flatMap(({ nodeId, report }) => (report === undefined ? [] : { nodeId, ...report }))
-  // Prefer nodes whose data matches the topology. During a move or a resync, a node holds more or
-  // less than its share.
-  const settled = up.filter(
-    ({ nodeId, impaired, backlogs }) =>
-      !receivers.has(nodeId) &&
-      impaired.offline.length + impaired.resyncing.length === 0 &&
-      !backlogs.some(({ kind }) => kind === 'leftOver'),
-  )
+  const settled = up.filter((node) => isSettled(node.nodeId, node, receivers))
   const replicas = partitions.flatMap((partition) => readSet(partition))
   const copiesOn = (some: typeof up): number => {
     const nodeIds = new Set(some.map(({ nodeId }) => nodeId))
@@ -40,4 +41,33 @@ export function bucketSizesOf({ partitions, buckets, nodes, receivers }: SizesIn
     return { name, keys: once(keys), bytes: once(bytes), expiringKeys: once(expiring), meanTtlMs }
   })
   return sizes.sort((a, b) => compareNames(a.name, b.name))
+}
+
+/**
+ * Like `bucketSizesOf`, if only the report of the node `self` is current. The older reports would
+ * delay each change, so they count only if that node lacks some partitions.
+ */
+export function bucketSizesAt(self: string, input: SizesInput): BucketSize[] {
+  const own = input.nodes.find(({ nodeId }) => nodeId === self)
+  const hasAll =
+    own?.report !== undefined &&
+    isSettled(self, own.report, input.receivers) &&
+    input.partitions.every((partition) => readSet(partition).includes(self))
+  return bucketSizesOf(hasAll ? { ...input, nodes: [own] } : input)
+}
+
+export type BucketShare = Pick<BucketSize, 'name' | 'keys' | 'bytes'>
+
+/** Divides what one node holds by the number of replicas, so that the sum over all nodes counts each key once. */
+export function bucketSharesOf(
+  usage: UsageReport['usage'],
+  { partitions, buckets }: Omit<ImpactInput, 'nodes'>,
+): BucketShare[] {
+  const copies = partitions.reduce((sum, partition) => sum + readSet(partition).length, 0) / partitions.length
+  if (!(copies > 0)) return []
+  const sums = sumUsage(usage)
+  return buckets.map(({ id, name }) => {
+    const { keys, bytes } = sums.get(id) ?? noUsage(id)
+    return { name, keys: keys / copies, bytes: bytes / copies }
+  })
 }

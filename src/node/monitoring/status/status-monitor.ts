@@ -33,6 +33,7 @@ import type { EventLog } from '../event-log.ts'
 import { isRefusalShownTo } from '../load/load-document.ts'
 import { sumOverShards } from '../metrics/metric-table.ts'
 import type { NodeMetrics } from '../metrics/node-metrics.ts'
+import { type BucketShare, bucketSharesOf, bucketSizesAt, type SizesInput, type UsageReport } from './bucket-sizes.ts'
 import { type BucketLevels, type ImpactInput, impactsOf, type NodeCondition } from './impact.ts'
 import {
   type DatedFinding,
@@ -45,6 +46,7 @@ import {
   withoutTag,
   worstFirst,
 } from './problems.ts'
+import { SharedSizes } from './shared-sizes.ts'
 import { sizeFindingsOf } from './size-findings.ts'
 import { type ClusterView, type NodeView, statusDocument } from './status-document.ts'
 import { StuckEvents } from './stuck-events.ts'
@@ -109,6 +111,8 @@ export type MemberView = {
   tick(): void
   /** Returns the cluster as of the latest reports, without a request. Undefined outside a cluster. */
   lastKnown(own: NodeCondition): Omit<ImpactInput, 'buckets'> | undefined
+  /** Like `lastKnown`, for the sizes of buckets. */
+  lastUsage(own: UsageReport): Omit<SizesInput, 'buckets'> | undefined
   /** `known` are the current problems. `alone` is the view of this node without a cluster. */
   gather(sinceMs: number | undefined, known: readonly DatedFinding[], alone: () => NodesView): Promise<NodesView>
 }
@@ -144,6 +148,14 @@ const unlogged: readonly ProblemKind[] = [
 const allPartitions = Array.from({ length: Limits.partitions }, (_, partition) => partition)
 const warningsBytesMax = 4096
 
+const heldBy = (nodeId: string): PartitionState => ({
+  stage: 'stable',
+  old: [nodeId],
+  new: [nodeId],
+  since: 0,
+  minEpoch: 0,
+})
+
 export class StatusMonitor {
   readonly #options: StatusMonitorOptions
   readonly #hostClock = new HostClock()
@@ -152,6 +164,7 @@ export class StatusMonitor {
   /** A `SharedText` with the warnings of `/readyz`, one per line. */
   readonly warnings = new SharedArrayBuffer(warningsBytesMax)
   readonly #sharedWarnings = new SharedText(this.warnings, 0)
+  readonly sizes = new SharedSizes()
   readonly #stuckEvents: StuckEvents
   #findings: readonly DatedFinding[] = []
 
@@ -181,6 +194,7 @@ export class StatusMonitor {
   tick(): void {
     this.#detect()
     this.#member?.tick()
+    this.sizes.write(bucketSizesAt(this.#options.nodeId, this.#lastUsage()))
     void this.#stuckEvents.tick(this.#member?.backlogs ?? [], this.#nowMs)
   }
 
@@ -205,7 +219,7 @@ export class StatusMonitor {
       redis: this.redisAddress,
       figures: { ...this.#member?.figures, ...figures },
       impaired: this.#impaired(),
-      usage: [...sumUsage(this.#options.memories().flatMap(({ usage }) => readUsage(usage))).values()],
+      usage: this.#usage(),
       refusals: this.#options.refusals(),
       isStarting: this.#member?.isStarting ?? false,
       ...(refusedJoin && { refusedJoin }),
@@ -237,13 +251,32 @@ export class StatusMonitor {
     return all.filter(({ sites }) => sites.includes(alone.nodes[0]!.site))
   }
 
+  /** Returns this node's share of each bucket. */
+  bucketShares(): BucketShare[] {
+    return bucketSharesOf(this.#usage(), this.#lastUsage())
+  }
+
+  #usage(): UsageReport['usage'] {
+    return [...sumUsage(this.#options.memories().flatMap(({ usage }) => readUsage(usage))).values()]
+  }
+
+  #lastUsage(): SizesInput {
+    const { nodeId } = this.#options
+    const report = { usage: this.#usage(), impaired: this.#impaired(), backlogs: this.#member?.backlogs ?? [] }
+    // A node outside a cluster holds all keys, as if the ring had one partition.
+    const partitions = this.#member === undefined ? [heldBy(nodeId)] : []
+    const view = this.#member?.lastUsage(report) ?? { partitions, nodes: [{ nodeId, report }], receivers: new Set() }
+    return { ...view, buckets: this.#options.buckets() }
+  }
+
   /** Returns the view of this node without a cluster. */
   #alone(sinceMs: number | undefined): NodesView {
     const { nodeId } = this.#options
     const report = { ...this.describe(sinceMs), epoch: 0, backlogs: [], lags: [] }
     const state = this.#member === undefined ? 'standalone' : 'waiting'
-    const held: PartitionState = { stage: 'stable', old: [nodeId], new: [nodeId], since: 0, minEpoch: 0 }
-    const partitions = new Array<PartitionState>(this.#member === undefined ? Limits.partitions : 0).fill(held)
+    const partitions = new Array<PartitionState>(this.#member === undefined ? Limits.partitions : 0).fill(
+      heldBy(nodeId),
+    )
     const site = this.#member?.site ?? defaultSiteName
     const self = { name: this.name, nodeId, state, site, zone: '', partitions: partitions.length, report } as const
     return {

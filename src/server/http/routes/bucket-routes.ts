@@ -34,7 +34,20 @@ const properties = {
   nonAtomicMulti: flag,
   nonExclusiveNx: flag,
 }
-const bucketSchema = named('Bucket', object({ name: text, ...properties }, ['name', ...Object.keys(properties)]))
+const size = {
+  keys: {
+    ...integer,
+    description: 'The estimated number of keys, without replicas. Missing if the node has no estimate',
+  },
+  bytes: {
+    ...integer,
+    description: 'The estimated size of the keys and their values, without replicas or compression',
+  },
+}
+const bucketSchema = named(
+  'Bucket',
+  object({ name: text, ...properties, ...size }, ['name', ...Object.keys(properties)]),
+)
 
 /** Returns a bucket as clients see it, without its internal id. */
 function bucketJson(bucket: ResolvedBucket): Record<string, unknown> {
@@ -52,6 +65,15 @@ function bucketJson(bucket: ResolvedBucket): Record<string, unknown> {
   }
 }
 
+type BucketFormat = (bucket: ResolvedBucket) => Record<string, unknown>
+
+/** Returns a function like `bucketJson` that adds the size. A bucket that is newer than the estimates is empty. */
+function withSizes({ services }: HttpContext): BucketFormat {
+  const sizes = services.bucketSizes()
+  const empty = sizes.size > 0 ? { keys: 0, bytes: 0 } : undefined
+  return (bucket) => ({ ...bucketJson(bucket), ...(sizes.get(bucket.name) ?? empty) })
+}
+
 const listMembers = {
   buckets: listOf(bucketSchema),
   redisBucket: { ...text, description: 'the bucket of Redis database 0' },
@@ -63,11 +85,11 @@ const listBuckets: Route = {
   method: 'GET',
   path: '/v1/buckets',
   access: 'monitor',
-  summary: 'Lists buckets and their properties',
+  summary: 'Lists buckets with their properties and estimated sizes',
   responses: {
     200: jsonResponse('The buckets that the user has a role in', whole(listMembers)),
   },
-  handle: listing(bucketJson, ({ services, buckets }) => ({
+  handle: listing(withSizes, ({ services, buckets }) => ({
     redisBucket: services.redisBucket ?? buckets.redisBucket,
   })),
 }
@@ -79,7 +101,7 @@ const backUpBuckets: Route = {
   summary: 'Lists buckets for a backup: valueBytesMax is null unless a bucket sets it, and --redis-bucket is ignored',
   responses: { 200: jsonResponse('The buckets, and the settings of the store', whole({ ...listMembers, etagBase })) },
   handle: listing(
-    (bucket) => ({ ...bucketJson(bucket), valueBytesMax: bucket.ownValueBytesMax ?? null }),
+    () => (bucket) => ({ ...bucketJson(bucket), valueBytesMax: bucket.ownValueBytesMax ?? null }),
     ({ buckets: { redisBucket, etagBase } }) => ({ redisBucket, etagBase }),
   ),
 }
@@ -123,11 +145,14 @@ const raiseETags: Route<{ readonly etagBase: number }> = {
   },
 }
 
-function listing(jsonOf: typeof bucketJson, settingsOf: (context: HttpContext) => object): Route['handle'] {
+function listing(
+  formatOf: (context: HttpContext) => BucketFormat,
+  settingsOf: (context: HttpContext) => object,
+): Route['handle'] {
   return (request) =>
     withCaller(request, (caller) => {
       const buckets = request.httpContext.buckets.all().filter(({ name }) => caller.may('monitor', name))
-      respondWith(request, { buckets: buckets.map(jsonOf), ...settingsOf(request.httpContext) })
+      respondWith(request, { buckets: buckets.map(formatOf(request.httpContext)), ...settingsOf(request.httpContext) })
     })
 }
 
@@ -136,10 +161,11 @@ const getBucket: Route = {
   method: 'GET',
   path,
   access: 'monitor',
-  summary: 'Returns the properties of a bucket',
+  summary: 'Returns the properties and the estimated size of a bucket',
   responses: { 200: jsonResponse('The bucket', bucketSchema) },
   errors: ['BUCKET_NOT_FOUND'],
-  handle: (request, { params }) => respondWith(request, bucketJson(findBucket(request.httpContext, params.bucket))),
+  handle: (request, { params }) =>
+    respondWith(request, withSizes(request.httpContext)(findBucket(request.httpContext, params.bucket))),
 }
 
 const putBucket: Route<Omit<RequestedBucketProperties, 'ttlMs'> & { readonly ttl?: string | null }> = {
@@ -160,7 +186,7 @@ const putBucket: Route<Omit<RequestedBucketProperties, 'ttlMs'> & { readonly ttl
     const respond = ({ created, bucket }: { readonly created: boolean; readonly bucket: ResolvedBucket }): void => {
       // A relative reference stays valid if a proxy serves the API below a path.
       const headers = created ? ['Location', `./${bucket.name}`] : []
-      request.respondJson(created ? 201 : 200, headers, JSON.stringify(bucketJson(bucket)))
+      request.respondJson(created ? 201 : 200, headers, JSON.stringify(withSizes(request.httpContext)(bucket)))
     }
     const { buckets } = request.httpContext
     withCaller(request, (caller) => {

@@ -184,7 +184,7 @@ test('The status names an oversized partition, and shows its tag only to admins'
 test('A slow node is logged once, with the time of its declaration, although its figures change', () => {
   let [nowMs, syncMs] = [27_000, 50]
   const findings = () => [{ kind: 'slow', node: 'db1', detail: `disk: ${syncMs} ms per sync`, sinceMs: 7000 }]
-  const member = { name: 'db1', clock: { epochMs: () => nowMs }, backlogs: [], tick: () => {}, findings }
+  const member = { name: 'db1', clock: { epochMs: () => nowMs }, backlogs: [], tick() {}, lastUsage() {}, findings }
   const { monitor, logger } = monitored(undefined, member as unknown as MemberView)
   for (; syncMs < 200; syncMs += 50, nowMs += 1000) monitor.tick()
   assert.deepEqual([monitor.findings[0]!.sinceMs, monitor.findings[0]!.detail], [7000, 'disk: 150 ms per sync'])

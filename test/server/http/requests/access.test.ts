@@ -130,6 +130,24 @@ test('A route without an access rule cannot be registered', () => {
   assert.throws(() => createFastify(routes).get('/new', () => 'open'), /must declare its access/)
 })
 
+test('The routes of buckets show a user the sizes of only its buckets, and a backup has none', async () => {
+  await using harness = await start()
+  const headers = bearer(harness.users.add('ada', 'read', ['mine', 'default']))
+  harness.bucketSizes.set('mine', { keys: 3, bytes: 300 }).set('theirs', { keys: 777, bytes: 77_700 })
+  const sizesAt = async (path: string) => {
+    const { buckets } = await harness.json('GET', path, { headers })
+    return (buckets as Record<string, unknown>[]).map(({ name, keys, bytes }) => [name, keys, bytes].join())
+  }
+  assert.deepEqual(await sizesAt('/v1/buckets'), ['default,0,0', 'mine,3,300'])
+  assert.deepEqual(await sizesAt('/v1/backup/buckets'), ['default,,', 'mine,,'])
+  for (const method of ['GET', 'PUT']) {
+    const [mine, theirs] = await Promise.all(
+      ['mine', 'theirs'].map((name) => harness.json(method, `/v1/buckets/${name}`, { headers })),
+    )
+    assert.deepEqual([mine!['keys'], mine!['bytes'], theirs!['httpStatus'], theirs!['keys']], [3, 300, 403, undefined])
+  }
+})
+
 test('The limit to buckets holds however the name is encoded', async () => {
   await using harness = await start()
   const headers = bearer(harness.users.add('ada', 'write', ['mine']))
