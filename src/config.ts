@@ -461,6 +461,8 @@ export const ConnectionLimits = {
   loginFailuresKeptMs: 60_000,
   /** Maximum nesting of JSON from clients. Deeper is 400 BAD_REQUEST. */
   jsonDepthMax: 32,
+  /** Maximum nesting of a JSON `value` in a batch or a transaction. Deeper is 400 BAD_REQUEST. */
+  jsonValueDepthMax: 1000,
   /** Largest body with bucket properties. A larger one is 413 REQUEST_TOO_LARGE. */
   propertiesBytesMax: 64 * KiB,
   /** The server reads and discards a refused body for at most this time before it closes the connection. */

@@ -325,6 +325,7 @@ const limitTexts: { readonly [Name in LimitName]?: string } = {
   sessionMs: 'Lifetime of a session, such as a login to the console. After it: `UNAUTHENTICATED`',
   loginWaitMsMax: 'Time that a password waits for its check. After it: `TOO_MANY_LOGINS`',
   jsonDepthMax: 'Nesting of JSON (`BAD_REQUEST`)',
+  jsonValueDepthMax: 'Nesting of a JSON `value` in a batch or a transaction (`BAD_REQUEST`)',
   execMsMax: 'Time in which an `EXEC` that is not atomic starts commands. The rest fail with `TRYAGAIN`',
   nameBytesMax: 'Length of the name of a Redis connection',
   requestBytesMax: 'Size of a Redis command, or of a transaction',

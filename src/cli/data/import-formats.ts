@@ -16,6 +16,7 @@
 import { SunwiseError } from '../../base/errors.ts'
 import { tryParseJson } from '../../base/json.ts'
 import { quote } from '../../base/suggestion.ts'
+import { sourcesOfMembers } from '../../server/http/parsing/json-source.ts'
 import { DynamoDbItems, isDynamoDbItem } from './dynamodb-items.ts'
 import type { FileOptions } from './import-options.ts'
 import {
@@ -30,7 +31,6 @@ import {
   parseJsonRecord,
   problem,
   repeatedFieldProblem,
-  sourcesOfMembers,
 } from './import-record.ts'
 import { WholeRecords } from './whole-record.ts'
 

@@ -27,6 +27,7 @@ import { keyMember, textOfBytes, valueMember } from '../../client/api/key-bytes.
 import type { PlainValue } from '../../client/api/results.ts'
 import { isObject } from '../../client/http-response.ts'
 import { Limits } from '../../config.ts'
+import { closingQuoteAt, sourceOfMember } from '../../server/http/parsing/json-source.ts'
 
 export type ImportValue = {
   readonly value: Uint8Array
@@ -71,13 +72,6 @@ const depthMax = 72
 
 export const problem = (text: string): ParsedRecord => ({ kind: 'problem', problem: text })
 
-/** Returns the position of the quote that closes the JSON string at `start`, or a position past the text. */
-function closingQuoteAt(text: string, start: number): number {
-  let at = start + 1
-  for (; at < text.length && text.charCodeAt(at) !== 0x22; at++) if (text.charCodeAt(at) === 0x5c) at++
-  return at
-}
-
 /** Counts the members of all objects in JSON text. Returns undefined if it nests deeper than `depthMax`. */
 function memberCountOfText(text: string): number | undefined {
   let [depth, count] = [0, 0]
@@ -108,37 +102,6 @@ export function repeatedFieldProblem(record: JsonRecord, verbatim?: string): Par
   if (dropped > 0 && verbatim !== undefined)
     dropped -= memberCountOfText(sourceOfMember(text, verbatim))! - memberCountOf(members[verbatim])
   return dropped > 0 ? problem('has two fields with the same name; remove one') : undefined
-}
-
-/** Returns the position of the comma or the brace that follows the member's value at `start`. */
-function valueEndAt(text: string, start: number): number {
-  let depth = 0
-  for (let at = start; at < text.length; at++) {
-    const character = text[at]
-    if (character === '"') at = closingQuoteAt(text, at)
-    else if (character === '{' || character === '[') depth++
-    else if (depth === 0 && (character === ',' || character === '}')) return at
-    else if (character === '}' || character === ']') depth--
-  }
-  return text.length
-}
-
-/** Yields the name and the source text of each member in `text`, which must be a valid JSON object. */
-export function* sourcesOfMembers(text: string): Generator<[name: string, source: string]> {
-  for (let nameStart = text.indexOf('"'); nameStart !== -1; ) {
-    const nameEnd = closingQuoteAt(text, nameStart) + 1
-    const valueStart = text.indexOf(':', nameEnd) + 1
-    const valueEnd = valueEndAt(text, valueStart)
-    yield [JSON.parse(text.slice(nameStart, nameEnd)), text.slice(valueStart, valueEnd).trim()]
-    nameStart = text.indexOf('"', valueEnd)
-  }
-}
-
-/** Returns the source text of the last member `name` in `text`, which must be a valid JSON object. */
-export function sourceOfMember(text: string, name: string): string {
-  let found = ''
-  for (const [other, source] of sourcesOfMembers(text)) if (other === name) found = source
-  return found
 }
 
 /** Decodes base64 in either alphabet, with or without padding. Returns undefined if the text is invalid. */

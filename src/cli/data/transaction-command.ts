@@ -9,7 +9,7 @@ import { type Committed, noOptions, type OperationOrCheck, StoreOperation } from
 import { Limits } from '../../config.ts'
 import { checkIdempotencyKey } from '../../model/idempotency-key.ts'
 import { readText } from '../../os/text.ts'
-import { transactionOperationOf } from '../../server/http/routes/batch-operation.ts'
+import { operationsParser, transactionOperationOf } from '../../server/http/routes/batch-operation.ts'
 import { type CommandContext, clientOf, textOption } from '../command-context.ts'
 import { jsonText, print } from '../terminal.ts'
 
@@ -41,27 +41,27 @@ function atOperation({ code, message, outcome, extra }: SunwiseError, operation:
 }
 
 function operationsOf(input: string): OperationOrCheck[] {
-  let elements: unknown
-  try {
-    elements = JSON.parse(input)
-  } catch (cause) {
-    throw new SunwiseError('BAD_REQUEST', `The transaction is not JSON: ${(cause as Error).message}`)
-  }
-  if (!Array.isArray(elements)) {
+  if (!input.trimStart().startsWith('[')) {
     throw new SunwiseError('BAD_REQUEST', 'The transaction is not an array, such as [{"op":"get","key":"{a}b"}]')
   }
-  return elements.map((element, index) => {
-    try {
-      const operation = transactionOperationOf(element, Limits.valueBytesMax)
-      if (operation.op === 'get') return new StoreOperation('get', operation.key, undefined, noOptions)
-      if (operation.op === 'check') return new StoreOperation('check', operation.key, undefined, operation.options)
-      const { op, key, value, options: { context, signal: _signal, ...write } = {} } = operation
-      if (context !== undefined) throw new SunwiseError('BAD_CONTEXT', 'Strong buckets have no contexts')
-      return new StoreOperation(op, key, value, write)
-    } catch (error) {
-      throw error instanceof SunwiseError ? atOperation(error, index) : error
-    }
-  })
+  const operations: OperationOrCheck[] = []
+  const parser = operationsParser('array', (element) => operations.push(operationOf(element)))
+  try {
+    parser.feed(Buffer.from(input))
+    parser.end()
+  } catch (error) {
+    throw error instanceof SunwiseError ? atOperation(error, operations.length) : error
+  }
+  return operations
+}
+
+function operationOf(element: unknown): OperationOrCheck {
+  const operation = transactionOperationOf(element, Limits.valueBytesMax)
+  if (operation.op === 'get') return new StoreOperation('get', operation.key, undefined, noOptions)
+  if (operation.op === 'check') return new StoreOperation('check', operation.key, undefined, operation.options)
+  const { op, key, value, options: { context, signal: _signal, ...write } = {} } = operation
+  if (context !== undefined) throw new SunwiseError('BAD_CONTEXT', 'Strong buckets have no contexts')
+  return new StoreOperation(op, key, value, write)
 }
 
 function membersOf(result: Committed[number]): object {

@@ -7,9 +7,10 @@ import { isExpiryMs } from '../../base/duration.ts'
 import { quote } from '../../base/suggestion.ts'
 import { isObject } from '../../client/http-response.ts'
 import { Limits } from '../../config.ts'
+import { sourceOfMember } from '../../server/http/parsing/json-source.ts'
 import { formatCount } from '../quantity.ts'
 import type { FileOptions } from './import-options.ts'
-import { isExpiryName, type Members, type ParsedRecord, problem, sourceOfMember } from './import-record.ts'
+import { isExpiryName, type Members, type ParsedRecord, problem } from './import-record.ts'
 import type { KeyTemplate } from './key-template.ts'
 
 /** DynamoDB takes an older time for a mistake, and keeps the item. */

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ImportFormat } from '../../../src/cli/data/import-formats.ts'
 import { ImportReader } from '../../../src/cli/data/import-reader.ts'
-import { decodeBase64, exportLine, parseImportRecord, sourceOfMember } from '../../../src/cli/data/import-record.ts'
+import { decodeBase64, exportLine, parseImportRecord } from '../../../src/cli/data/import-record.ts'
 import { KeyTemplate } from '../../../src/cli/data/key-template.ts'
 import { fc } from '../../support/property.ts'
 
@@ -231,16 +231,4 @@ test('decodeBase64() reads both alphabets and nothing else', () => {
   for (const bad of ['a', 'YQ=', 'YQ===', 'Y=Q', 'YQ==\n', 'é', '=']) {
     assert.equal(decodeBase64(bad), undefined, bad)
   }
-})
-
-test('sourceOfMember() returns the text of the last top-level member with the name', () => {
-  for (const [text, expected] of [
-    ['{}', ''],
-    ['{"a":1e3}', '1e3'],
-    [' { "a" : [1, {"b":2}] , "c":3 } ', '[1, {"b":2}]'],
-    ['{"a":1,"a":2}', '2'],
-    ['{"b":{"a":1},"c":"a"}', ''],
-    ['{"b:":"},\\"","\\u0061":"]\\\\"}', '"]\\\\"'],
-  ] as const)
-    assert.equal(sourceOfMember(text, 'a'), expected, text)
 })

@@ -135,14 +135,23 @@ describe('Redis with --redis-bucket (slow)', () => {
   test('HTTP sees the JSON values of a map with all their digits, and Redis sees strings', async () => {
     const edit = '{"set":{ "id" : 12345678901234567890 , "tags":["a"],"on":true},"increment":{"n":2}}'
     await server.request('PATCH', '/v1/kv/likes/json', edit, { 'content-type': 'application/json' })
-    for (const [method, path, body] of [
-      ['POST', '/v1/batch/likes', '[{"op":"edit","key":"json","set":{"id":12345678901234567891}}]'],
-      ['POST', '/v1/batch/likes', '[{"op":"edit","key":"json","set":{"id":[1e999]}}]'],
-      ['PATCH', '/v1/kv/likes/json', `{"set":{"id":${'['.repeat(33)}${']'.repeat(33)}}}`],
-    ] as const) {
-      const response = await server.request(method, path, body, { 'content-type': 'application/json' })
-      assert.match(response.body.toString(), /to stay exact|at most 32 levels/)
-    }
+    const post = async (path: string, body: string): Promise<string> =>
+      (await server.request('POST', path, body, { 'content-type': 'application/json' })).body.toString()
+    const tooDeep = `"set":{"id":${'['.repeat(33)}${']'.repeat(33)}}`
+    const refused = await server.request('PATCH', '/v1/kv/likes/json', `{${tooDeep}}`, {
+      'content-type': 'application/json',
+    })
+    assert.match(refused.body.toString(), /at most 32 levels/)
+    assert.match(await post('/v1/batch/likes', `[{"op":"edit","key":"json",${tooDeep}}]`), /at most 32 levels/)
+    // An edit in a batch also keeps its digits, and may have as many members as any other.
+    const exact = '{"id":12345678901234567891,"range":[1e999]}'
+    const members = JSON.stringify(Array.from({ length: 300 }, (_, index) => `m${index}`))
+    await post(
+      '/v1/batch/likes',
+      `[{"op":"edit","key":"exact","set":${exact}},{"op":"edit","key":"many","add":${members}}]`,
+    )
+    assert.equal((await server.request('GET', '/v1/kv/likes/exact')).body.toString(), exact)
+    assert.equal(await merging.call('SCARD', 'many'), 300)
     await merging.call('HSET', 'json', 'text', '7')
     const values = await merging.call('HMGET', 'json', 'id', 'n', 'on', 'tags', 'text')
     assert.deepEqual(values, ['12345678901234567890', '2', 'true', '["a"]', '7'])

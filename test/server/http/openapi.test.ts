@@ -89,11 +89,19 @@ test('Every body in the OpenAPI document is JSON, text or binary, so that no cli
       for (const [mediaType, { schema }] of Object.entries(content)) {
         const where = `${operationId} ${mediaType}`
         if (mediaType.endsWith('json')) assert.ok(schema['type'] ?? schema['$ref'] ?? schema['anyOf'], where)
+        else if (mediaType === '*/*') assert.equal(schema['type'], undefined, `${where} must also allow JSON`)
         else if (/^text\/|xml$/.test(mediaType)) assert.deepEqual(schema, { type: 'string' }, where)
         else assert.deepEqual(schema, { type: 'string', format: 'binary' }, where)
       }
     }
   }
+})
+
+test('Every object in the OpenAPI document names its members or allows any, so that no client takes it as empty', async () => {
+  JSON.parse(await documentText(), (name, value) => {
+    if (value?.type === 'object') assert.ok(value.properties ?? value.additionalProperties, name)
+    return value
+  })
 })
 
 test('Every schema reference in the OpenAPI document resolves, and no schema is unused', async () => {

@@ -8,10 +8,20 @@
  *
  * `JSON.parse` checks the syntax inside an element. It silently accepts repeated names, so they are
  * detected here: the object then has fewer names than were counted in the text.
+ *
+ * Some members are *verbatim*, such as the `value` of a put. Unless such a member is a string, the
+ * element has its source, as bytes. It is data that the server only stores, so it may be nested
+ * deeper than the rest, and have any number of members. `JSON.parse` then never sees it.
  */
 import { isAscii, isUtf8 } from 'node:buffer'
 import { SunwiseError } from '../../../base/errors.ts'
+import { tryParseJson } from '../../../base/json.ts'
+import { ConnectionLimits } from '../../../config.ts'
+import { sourcesOfMembers } from './json-source.ts'
 import { type JsonFault, type JsonLimits, JsonSplitter } from './json-splitter.ts'
+import { isJson } from './json-syntax.ts'
+
+type Members = Record<string, unknown>
 
 function refuse(detail: string): SunwiseError {
   return new SunwiseError('BAD_REQUEST', detail)
@@ -37,14 +47,14 @@ function errorOf(fault: JsonFault, { bytesMax, depthMax }: JsonLimits): SunwiseE
  * @throws SunwiseError `BAD_REQUEST` if it is not UTF-8 or not JSON, or an object repeats a name
  */
 function parseElement(bytes: Buffer, topMembers: number): unknown {
-  if (!isUtf8(bytes)) throw refuse('The JSON is not valid UTF-8')
-  let value: unknown
-  try {
-    value = JSON.parse(bytes.toString('utf8'))
-  } catch {
-    throw refuse('The JSON is malformed')
-  }
+  const value = tryParseJson(textOf(bytes))
+  if (value === undefined) throw refuse('The JSON is malformed')
   return checkNames(value, topMembers)
+}
+
+function textOf(bytes: Buffer): string {
+  if (!isUtf8(bytes)) throw refuse('The JSON is not valid UTF-8')
+  return bytes.toString('utf8')
 }
 
 function checkNames(value: unknown, topMembers: number): unknown {
@@ -90,7 +100,9 @@ function parseList(bytes: Buffer): readonly unknown[] | undefined {
 /** Parses one body. Call `feed` for each chunk, then `end`. */
 export class JsonElements {
   readonly #splitter: JsonSplitter
+  readonly #limits: JsonLimits
   readonly #take: (element: unknown) => void
+  readonly #verbatim: readonly string[]
   /**
    * Adjacent elements that are not parsed yet. All are in `#pendingBytes`, and `#pending` has three
    * numbers for each: `from`, `to` and `topMembers`.
@@ -98,11 +110,31 @@ export class JsonElements {
   #pendingBytes: Buffer | undefined
   #pending: number[] = []
 
-  /** `take` receives each parsed element in order. It can throw a SunwiseError to stop. */
-  constructor(form: 'array' | 'lines', limits: JsonLimits, take: (element: unknown) => void) {
+  /**
+   * `take` receives each parsed element in order. It can throw a SunwiseError to stop. `verbatim`
+   * has the names of the verbatim members.
+   */
+  constructor(
+    form: 'array' | 'lines',
+    limits: JsonLimits,
+    take: (element: unknown) => void,
+    verbatim: readonly string[] = [],
+  ) {
+    this.#limits = limits
     this.#take = take
-    this.#splitter = new JsonSplitter(form, limits, {
+    this.#verbatim = verbatim
+    // The element itself is one more level.
+    const outerLimits = {
+      bytesMax: limits.bytesMax,
+      depthMax: ConnectionLimits.jsonValueDepthMax + 1,
+      membersMax: Number.POSITIVE_INFINITY,
+    }
+    this.#splitter = new JsonSplitter(form, outerLimits, {
       element: (bytes, from, to, topMembers) => {
+        if (!this.#splitter.isWithin(limits)) {
+          this.#parsePending()
+          return take(this.#parseLarge(bytes.subarray(from, to), topMembers))
+        }
         // One call can parse only elements that lie in the same buffer with commas between them.
         // Lines have no commas.
         if (form === 'lines' || bytes !== this.#pendingBytes) this.#parsePending()
@@ -112,7 +144,7 @@ export class JsonElements {
       fault: (fault) => {
         // Deliver the earlier elements first, so that the error is reported for the right one.
         this.#parsePending()
-        throw errorOf(fault, limits)
+        throw errorOf(fault, { ...limits, depthMax: ConnectionLimits.jsonValueDepthMax })
       },
     })
   }
@@ -146,11 +178,42 @@ export class JsonElements {
     const values = pending.length > 3 ? parseList(bytes.subarray(pending[0], pending.at(-2))) : undefined
     for (let at = 0; at < pending.length; at += 3) {
       const topMembers = pending[at + 2]!
-      this.#take(
+      const element =
         values?.length === pending.length / 3
           ? checkNames(values[at / 3], topMembers)
-          : parseElement(bytes.subarray(pending[at], pending[at + 1]), topMembers),
-      )
+          : parseElement(bytes.subarray(pending[at], pending[at + 1]), topMembers)
+      if (this.#needsSources(element))
+        this.#addSources(element, sourcesOfMembers(bytes.toString('utf8', pending[at], pending[at + 1])))
+      this.#take(element)
     }
+  }
+
+  /** Parses an element that exceeds the limits. It is valid if only its verbatim members do so. */
+  #parseLarge(bytes: Buffer, topMembers: number): unknown {
+    const text = textOf(bytes)
+    if (!text.startsWith('{') || topMembers > this.#limits.membersMax) return parseJson(bytes, this.#limits)
+    if (!isJson(bytes)) throw refuse('The JSON is malformed')
+    const members = [...sourcesOfMembers(text)]
+    const rest = members.map(
+      ([name, source]) => `${JSON.stringify(name)}:${this.#isVerbatim(name, source) ? 0 : source}`,
+    )
+    const element = parseJson(Buffer.from(`{${rest.join()}}`), this.#limits) as Members
+    this.#addSources(element, members)
+    return element
+  }
+
+  #needsSources(element: unknown): element is Members {
+    if (typeof element !== 'object') return false
+    for (const name in element)
+      if (typeof (element as Members)[name] !== 'string' && this.#verbatim.includes(name)) return true
+    return false
+  }
+
+  #isVerbatim(name: string, source: string): boolean {
+    return !source.startsWith('"') && this.#verbatim.includes(name)
+  }
+
+  #addSources(element: Members, members: Iterable<[name: string, source: string]>): void {
+    for (const [name, source] of members) if (this.#isVerbatim(name, source)) element[name] = Buffer.from(source)
   }
 }

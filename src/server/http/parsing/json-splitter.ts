@@ -71,6 +71,7 @@ export class JsonSplitter {
   readonly #carried = new ByteAccumulator()
   #carriedBytes = 0
   #depth = 0
+  #deepest = 0
   /** `#members` counts the colons and commas outside strings, `#topMembers` the colons at depth 1. */
   #members = 0
   #topMembers = 0
@@ -97,6 +98,11 @@ export class JsonSplitter {
   /** Bytes kept of the unfinished element. */
   get bytesKept(): number {
     return this.#carried.length
+  }
+
+  /** Returns whether the element that the sink is receiving also keeps within lower limits. */
+  isWithin({ depthMax, membersMax }: JsonLimits): boolean {
+    return this.#deepest <= depthMax && this.#members <= membersMax
   }
 
   /**
@@ -146,6 +152,7 @@ export class JsonSplitter {
   #beginElement(): false {
     this.#state = 'element'
     this.#depth = 0
+    this.#deepest = 0
     this.#members = 0
     this.#topMembers = 0
     this.#isInString = false
@@ -179,7 +186,8 @@ export class JsonSplitter {
           if (byte === colon && this.#depth === 1) this.#topMembers++
           if (++this.#members > this.#limits.membersMax) return this.#stop('tooManyMembers')
         } else if (byte === openBrace || byte === openBracket) {
-          if (++this.#depth > this.#limits.depthMax) return this.#stop('tooDeep')
+          if (++this.#depth > this.#deepest) this.#deepest = this.#depth
+          if (this.#depth > this.#limits.depthMax) return this.#stop('tooDeep')
         } else if (byte === closeBrace || byte === closeBracket) {
           if (--this.#depth === 0 && endsItself) return this.#endElement(chunk, from, at + 1)
         }

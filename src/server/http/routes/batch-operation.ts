@@ -3,6 +3,7 @@
  *
  *     {"op":"put","key":"a","value":"text","ttl":"30s","contentType":"text/plain",
  *      "context":"...","ifMatch":["..."]}
+ *     {"op":"put","key":"a","value":{"any":1}}
  *     {"op":"get","key64":"_w"}
  *     {"op":"delete","key":"a","ifNoneMatch":"*"}
  *     {"op":"touch","key":"a","ttl":"1h"}
@@ -10,17 +11,21 @@
  *     {"op":"check","key":"a","ifMatch":"..."}     only in a transaction
  *
  * `key64` and `context` are base64url, `value64` is padded base64. `key` and `value` stand for the
- * UTF-8 bytes of the text. A string with an unpaired surrogate is refused.
+ * UTF-8 bytes of the text. A string with an unpaired surrogate is refused. A `value` that is not a
+ * string is stored as it was written, with the content type of JSON, as in an import.
  */
 
 import { durationExpected, isExpiryMs } from '../../../base/duration.ts'
 import { type ErrorCode, SunwiseError } from '../../../base/errors.ts'
 import { quote, suggest } from '../../../base/suggestion.ts'
+import { ConnectionLimits, Limits } from '../../../config.ts'
 import { checkIdempotencyKey } from '../../../model/idempotency-key.ts'
 import { type OperationName, optionsIn, type RequestOption } from '../../../model/request-options.ts'
 import type { DataOperation, TransactOperation, WriteRequestOptions } from '../../../model/requests.ts'
+import { DefaultType } from '../../../model/versions/content-types.ts'
 import { editParts, incrementOperand, writeKindNames } from '../../../model/write-kinds.ts'
 import { decodeBase64, decodeBase64Url } from '../parsing/base64.ts'
+import { JsonElements } from '../parsing/json-elements.ts'
 import { checkContentType, parseContext } from '../parsing/request-fields.ts'
 import { checkKeyBytes } from '../parsing/target.ts'
 import { optionDescriptions } from '../schemas/option-descriptions.ts'
@@ -83,6 +88,15 @@ type FieldTable = ReadonlyMap<unknown, readonly string[]>
 
 const valueFields: Partial<Record<OperationName, readonly string[]>> = { put: ['value', 'value64'], edit: editParts }
 
+/** Limits of one operation. `membersMax` allows for its dozen fields and a list of etags. */
+const operationLimits = { bytesMax: Limits.batchBytesMax, depthMax: ConnectionLimits.jsonDepthMax, membersMax: 256 }
+const verbatimFields = ['value', ...editParts]
+
+/** Returns a parser that passes each operation of a body to `take`, for `batchOperationOf` or `transactionOperationOf`. */
+export function operationsParser(form: 'array' | 'lines', take: (element: unknown) => void): JsonElements {
+  return new JsonElements(form, operationLimits, take, verbatimFields)
+}
+
 function fieldTableOf(names: readonly OperationName[], options: typeof allOptions): FieldTable {
   const fieldsOf = (op: OperationName): string[] => [
     'op',
@@ -100,7 +114,7 @@ function schemaOf(id: string, names: readonly OperationName[], options: typeof a
     op: { enum: names },
     key: text,
     key64: base64url,
-    value: text,
+    value: { description: 'A string is stored as UTF-8. Other JSON is stored as it is written, as application/json' },
     value64: base64,
     ...(names.includes('edit') && schemas.editParts),
   }
@@ -145,11 +159,15 @@ function keyOf(object: Readonly<Record<string, unknown>>): Uint8Array {
   return bytes
 }
 
+/** Whether the parser has left a field as its JSON source. */
+const isSource = (field: unknown): field is Buffer => Buffer.isBuffer(field)
+
 function putValueOf(object: Readonly<Record<string, unknown>>, valueBytesMax: number): Uint8Array {
-  const value = textOf(object['value'], 'value', 'UNPROCESSABLE')
+  const given = object['value']
+  const value = given === undefined || isSource(given) ? given : Buffer.from(textOf(given, 'value', 'UNPROCESSABLE')!)
   const value64 = textOf(object['value64'], 'value64', 'UNPROCESSABLE')
   if ((value === undefined) === (value64 === undefined)) refuse('A put needs exactly one of value and value64')
-  const bytes = value === undefined ? decodeBase64(value64!) : Buffer.from(value)
+  const bytes = value ?? decodeBase64(value64!)
   if (bytes === undefined) refuse('The field value64 is not base64 with padding')
   if (bytes.length > valueBytesMax) {
     throw new SunwiseError('VALUE_TOO_LARGE', `The value has ${bytes.length} bytes; the limit is ${valueBytesMax}`, {
@@ -161,19 +179,9 @@ function putValueOf(object: Readonly<Record<string, unknown>>, valueBytesMax: nu
 
 /** Returns the operand of an edit, which the router checks. */
 function editOf(object: Readonly<Record<string, unknown>>): Uint8Array {
-  return Buffer.from(JSON.stringify(Object.fromEntries(editParts.map((part) => [part, object[part]])), exactNumbers))
-}
-
-/**
- * Refuses numbers that `JSON.parse` may have rounded. For example, 9007199254740993 has become
- * 9007199254740992, and the edit would store that as if it were exact. A number from 1e21 on
- * passes, because it is written with an exponent and so does not look like an exact integer.
- */
-function exactNumbers(name: string, value: unknown): unknown {
-  const magnitude = typeof value === 'number' ? Math.abs(value) : 0
-  if (magnitude <= Number.MAX_SAFE_INTEGER || (magnitude >= 1e21 && Number.isFinite(magnitude))) return value
-  const advice = 'Send it as a string, or send this edit with PATCH'
-  throw new SunwiseError('BAD_REQUEST', `The number of ${quote(name)} is too large to stay exact in a batch. ${advice}`)
+  const sourceOf = (field: unknown): string => (isSource(field) ? field.toString() : JSON.stringify(field))
+  const parts = editParts.filter((part) => object[part] !== undefined)
+  return Buffer.from(`{${parts.map((part) => `"${part}":${sourceOf(object[part])}`).join()}}`)
 }
 
 /**
@@ -204,6 +212,7 @@ function writeOptionsOf(object: Readonly<Record<string, unknown>>, isRepeat: boo
     const value = parser?.parse(object[name], name)
     if (parser?.option !== undefined) options[parser.option] = value
   }
+  if (isSource(object['value'])) options['contentType'] ??= DefaultType.json
   // The identity lets the store recognize a retry. `isRepeat` is set for a whole batch, so it is
   // dropped for an operation without a `writeId`, which `identityOf` would otherwise refuse.
   options['identity'] = identityOf(object, isRepeat && object['writeId'] !== undefined)
@@ -211,7 +220,7 @@ function writeOptionsOf(object: Readonly<Record<string, unknown>>, isRepeat: boo
 }
 
 /**
- * Returns the operation described by a parsed JSON element. `isRepeat` says that the client is
+ * Returns the operation described by an element of `operationsParser`. `isRepeat` says that the client is
  * retrying the batch. It applies only to operations that have a `writeId`.
  * @throws SunwiseError `UNPROCESSABLE`, or the code of a field (`BAD_KEY`, `BAD_CONTEXT`,
  * `BAD_TTL`, `VALUE_TOO_LARGE`)

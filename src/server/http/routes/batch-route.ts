@@ -10,14 +10,13 @@
 
 import { SunwiseError } from '../../../base/errors.ts'
 import { checkQuorum } from '../../../cluster/quorum.ts'
-import { ConnectionLimits, Limits } from '../../../config.ts'
+import { Limits } from '../../../config.ts'
 import type { DataOperation, DataOperationResult, TransactOperation } from '../../../model/requests.ts'
 import { discardValues } from '../../../os/response-buffers.ts'
 import { settled } from '../../../os/settled.ts'
 import type { Caller } from '../../auth/caller.ts'
 import { isDropError, isSizeError, Operation } from '../../client-counters.ts'
 import type { HttpContext } from '../http-context.ts'
-import { JsonElements } from '../parsing/json-elements.ts'
 import { acceptsLines, mediaTypeOf } from '../parsing/request-fields.ts'
 import { countRefusal } from '../refusals.ts'
 import { authorize, forbidden, withCaller } from '../requests/access.ts'
@@ -32,12 +31,9 @@ import { type Route, responding, writeErrors } from '../route.ts'
 import { responseHeaders } from '../schemas/header-names.ts'
 import { parametersOf, type Query } from '../schemas/query.ts'
 import { integer, listOf, named, object, text, versionMembers } from '../schemas/schemas.ts'
-import { batchOperationOf, batchOperationSchema } from './batch-operation.ts'
+import { batchOperationOf, batchOperationSchema, operationsParser } from './batch-operation.ts'
 import { findBucket } from './key-routes.ts'
 import { readObjectBytes } from './list-page.ts'
-
-/** Limits of one operation. `membersMax` allows for its dozen fields and a list of etags. */
-const elementLimits = { bytesMax: Limits.batchBytesMax, depthMax: ConnectionLimits.jsonDepthMax, membersMax: 256 }
 
 const receipt = object(
   {
@@ -185,7 +181,7 @@ export function readOperations(request: NodeHttpRequest, sink: BodySink): void {
 
 /** Returns a receiver that parses the body of a batch or a transaction while it arrives. */
 export function parsingOperations(form: 'array' | 'lines', sink: OperationSink): BodySink {
-  const elements = new JsonElements(form, elementLimits, sink.add)
+  const elements = operationsParser(form, sink.add)
   return {
     chunk: (bytes) => elements.feed(bytes),
     fault: sink.fault,

@@ -1,6 +1,7 @@
 /** All routes of the API, and the route that describes them. */
 
 import { jsonResponse, type Route, respondWith } from '../route.ts'
+import { anyObject } from '../schemas/schemas.ts'
 import { batchRoute } from './batch-route.ts'
 import { bucketRoutes } from './bucket-routes.ts'
 import { clearRoute } from './clear-route.ts'
@@ -23,7 +24,7 @@ const getOpenApi: Route = {
   path: '/openapi.json',
   access: 'monitor',
   summary: 'Returns this description of the API',
-  responses: { 200: jsonResponse('An OpenAPI 3.1 document', { type: 'object' }) },
+  responses: { 200: jsonResponse('An OpenAPI 3.1 document', anyObject) },
   handle(request) {
     openApi ??= import('../api-document.ts').then(({ apiDocument }) =>
       apiDocument(routesByTag, request.httpContext.services.version),

@@ -6,8 +6,15 @@ import { base64, binary, editParts, integer, listOf, named, object, text } from 
 import { handleKey } from './key-routes.ts'
 
 const path = '/v1/kv/{bucket}/{key}'
-/** A value has any content type. Generators of clients need a concrete one, and take the first. */
-const anyBytes = { 'application/octet-stream': binary, '*/*': binary }
+/**
+ * A value has any content type. Some generators of clients take the first one, which must then be
+ * bytes. They would prefer `application/json` to it and encode all bytes as JSON, so the wildcard
+ * stands for JSON too. Other generators accept the bodies of all listed types.
+ */
+const anyBytes = {
+  'application/octet-stream': binary,
+  '*/*': { description: 'A value of any content type, such as JSON' },
+}
 const totals = { 'application/json': editParts.increment }
 const siblings = named(
   'Siblings',

@@ -9,7 +9,18 @@ import {
   impactOperations,
   taskKinds,
 } from '../../../cluster/status.ts'
-import { base64url, integer, listOf, named, type ObjectSchema, object, type Schema, text, whole } from './schemas.ts'
+import {
+  anyObject,
+  base64url,
+  integer,
+  listOf,
+  named,
+  type ObjectSchema,
+  object,
+  type Schema,
+  text,
+  whole,
+} from './schemas.ts'
 
 const nodeFields = { nodeId: text, name: text, address: text, site: text, zone: text, weight: { type: 'number' } }
 const node = object({
@@ -24,7 +35,7 @@ const node = object({
 })
 const evictedNode = object({ ...nodeFields, evictedAtMs: integer, rejoinsUntilMs: integer })
 const integerOrNull = { type: ['integer', 'null'] }
-const objects = { type: 'array', items: { type: 'object' } }
+const objects = listOf(anyObject)
 const nodeIds = { type: 'array', items: text }
 const blocked = whole({ partitions: integer, nodes: nodeIds, why: text })
 

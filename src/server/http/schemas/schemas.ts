@@ -11,6 +11,8 @@ export type ObjectSchema = Schema & {
   readonly required: readonly string[]
 }
 
+/** Without `additionalProperties`, some generators of clients allow only an empty object. */
+export const anyObject = { type: 'object', additionalProperties: true }
 export const text = { type: 'string' }
 export const integer = { type: 'integer', minimum: 0 }
 export const flag = { type: 'boolean', description: 'true or false' }
@@ -71,6 +73,6 @@ export const versionMembers = {
 export const editParts = {
   add: { ...listOf(text), description: 'Members to add to a set' },
   remove: { ...listOf(text), description: 'Members or fields to remove' },
-  set: { type: 'object', description: 'The new values of fields of a map: any JSON values' },
+  set: { ...anyObject, description: 'The new values of fields of a map: any JSON values' },
   increment: { type: 'object', additionalProperties: { type: 'integer' }, description: 'Integers by field of a map' },
 } as const

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { connect } from 'node:net'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../../src/base/errors.ts'
-import { Limits } from '../../../../src/config.ts'
+import { ConnectionLimits, Limits } from '../../../../src/config.ts'
 import { fc } from '../../../support/property.ts'
 import { until, untilSteady } from '../../../support/wait.ts'
 import { scale } from '../../../tier.ts'
@@ -102,6 +102,68 @@ testEveryPath('Each batch result reports acks and degraded, and with receipt=1 t
   }
 })
 
+const nested = (depth: number): string => '['.repeat(depth) + ']'.repeat(depth)
+/** More members than the rest of an operation may have. */
+const manyNumbers = Array(300).fill('9007199254740993').join()
+
+testEveryPath('A batch or a transaction stores a value that is not a string as it was written', async (start) => {
+  await using harness = await start()
+  harness.addStrongBucket()
+  const sources = [
+    ...['null', 'false', '-0', '1.10', '1e999', '12345678901234567890', '[]', '{}'],
+    String.raw`{ "2" : "é\u00e9\ud800", "1":[ "}\"" ], "value":1, "value":2, "__proto__":0 }`,
+    `{"ids":[${manyNumbers}],"pear":"🍐"}`,
+    nested(ConnectionLimits.jsonValueDepthMax),
+  ]
+  for (const [route, headers] of [
+    ['batch', json],
+    ['batch', lines],
+    ['transaction', json],
+  ] as const) {
+    const keyOf = (index: number): string => `{t}${route}${headers === json}${index}`
+    const puts = [...sources, '"{}"'].map((source, index) =>
+      index % 2 === 0
+        ? `{"op":"put","key":"${keyOf(index)}","value":${source}}`
+        : String.raw`{ "v\u0061lue" : ${source} , "op":"put","key":"${keyOf(index)}"}`,
+    )
+    puts.push(`{"op":"put","key":"${keyOf(puts.length)}","value":[1],"contentType":"application/geo+json"}`)
+    const body = headers === json ? `[${puts.join()}]` : puts.join('\n')
+    const response = await harness.call('POST', `/v1/${route}/strong`, { body, headers })
+    assert.equal(response.status, 200, response.body.toString())
+    const stored = await batch(
+      harness,
+      puts.map((_, index) => ({ op: 'get', key: keyOf(index) })),
+      'strong',
+    )
+    assert.deepEqual(
+      stored.map(({ value, contentType }) => [value, contentType]),
+      [
+        ...sources.map((source) => [source, 'application/json']),
+        ['{}', 'application/octet-stream'],
+        ['[1]', 'application/geo+json'],
+      ],
+    )
+  }
+})
+
+testEveryPath('Only the value of an operation may exceed its limits, and must still be JSON', async (start) => {
+  await using harness = await start()
+  for (const [members, detail] of [
+    [`"value":[${manyNumbers},]`, /malformed/],
+    [`"value":[${manyNumbers},"\xff"]`, /not valid UTF-8/],
+    [`"value":[${manyNumbers}],"value":1`, /duplicate name/],
+    [`"value":[${manyNumbers}],"ifMatch":[${manyNumbers}]`, /too many members/],
+    [`"value":1,"ifMatch":${nested(ConnectionLimits.jsonDepthMax)}`, /deeper than 32$/],
+    [`"value":${nested(ConnectionLimits.jsonValueDepthMax + 1)}`, /deeper than 1000$/],
+  ] as const) {
+    const body = Buffer.from(`[{"op":"put","key":"a","value":1},{"op":"put","key":"b",${members}}]`, 'latin1')
+    const response = await harness.json('POST', path, { body, headers: json })
+    assert.deepEqual([response['code'], response['index']], ['BAD_REQUEST', 1])
+    assert.match(String(response['detail']), detail)
+  }
+  assert.equal(harness.router.writes, 0)
+})
+
 testEveryPath('An operation with a bad field fails alone and says why', async (start) => {
   await using harness = await start()
   harness.addStrongBucket()
@@ -116,7 +178,10 @@ testEveryPath('An operation with a bad field fails alone and says why', async (s
     [{ op: 'put', key: 'a' }, 422, 'UNPROCESSABLE'],
     [{ op: 'put', key: 'a', value: 'v', value64: 'dg==' }, 422, 'UNPROCESSABLE'],
     [{ op: 'put', key: 'a', value64: 'dg' }, 422, 'UNPROCESSABLE'],
-    [{ op: 'put', key: 'a', value: 5 }, 422, 'UNPROCESSABLE'],
+    [{ op: 'put', key: 'a', value: null, value64: 'dg==' }, 422, 'UNPROCESSABLE'],
+    [{ op: 'put', key: 'a', value64: 5 }, 422, 'UNPROCESSABLE'],
+    [{ op: 'delete', key: 'a', value: null }, 422, 'UNPROCESSABLE'],
+    [{ op: 'put', key: 'a', value: Array(1024).fill('x'.repeat(1024)) }, 413, 'VALUE_TOO_LARGE'],
     [{ op: 'put', key: 'a', value: '\udc00' }, 422, 'UNPROCESSABLE'],
     [{ op: 'put', key: 'a', value: 'v', ttl: '0s' }, 400, 'BAD_TTL'],
     [{ op: 'put', key: 'a', value: 'v', ttl: 5 }, 400, 'BAD_TTL'],
