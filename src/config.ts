@@ -59,6 +59,8 @@ export const Limits = {
   /** Keys per page of a list. */
   listLimitDefault: 1000,
   listLimitMax: 10_000,
+  /** A page of a count ends with a cursor once it has counted this many keys. */
+  countPageKeys: 50_000,
   /**
    * A stream reads a partition with at most this many keys, and at most `listResponseBytesMax`, in
    * one piece. It then sees the partition as of one moment.

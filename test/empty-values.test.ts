@@ -151,6 +151,7 @@ async function acceptedBy(client: Store): Promise<string[]> {
     watch: (options: object) => client.watch({ signal: AbortSignal.timeout(patient.timeoutMs), ...options }).next(),
     list: (options: object) => client.list({ prefix: '{p}', ...options }).next(),
     listPage: (options: object) => client.listPage({ prefix: '{p}', ...options }),
+    count: (options: object) => client.count({ prefix: '{p}', ...options }),
     bucket: (options) => client.bucket('b', options),
     putBucket: (options) => client.putBucket('b', {}, options),
     admin: (options) => client.buckets(options),

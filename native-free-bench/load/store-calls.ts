@@ -151,6 +151,13 @@ export function storeCalls(sizes: CallSizes): StoreCallKind[] {
       const keys = group(10, userKey)
       return [keys[0]!.slice(0, -1), keys]
     }),
+    {
+      name: `count of ${sizes.keys.toLocaleString('en')} by a prefix`,
+      inFlight: 1,
+      call: async (store) => assert.equal(await store.count({ prefix: 'user:' }), sizes.keys),
+      valkey: async (redis) => assert.equal(await redis.eval("return #redis.call('KEYS', 'user:*')", 0), sizes.keys),
+      lmdb: async (database) => assert.equal(database.getKeysCount({ start: 'user:', end: 'user;' }), sizes.keys),
+    },
   ]
 }
 

@@ -198,25 +198,29 @@ export class HttpTransport implements Transport {
   }
 
   async list(request: PageRequest): Promise<Page> {
-    const { prefix, values } = request
+    const { prefix, values, counts } = request
     const query = queryOf(
-      'list',
+      counts ? 'count' : 'list',
       { ...request, prefix: prefix?.length ? prefix : undefined, values: values || undefined },
       '',
     )
     const response = await this.#call({
       method: 'GET',
-      path: `/v1/kv/${bucketSegment(this.#name)}?${query.slice(1)}`,
+      path: `/v1/${counts ? 'count' : 'kv'}/${bucketSegment(this.#name)}${query.replace('&', '?')}`,
       headers: { accept: 'application/json' },
       isRead: true,
       latencyClass: 'list',
       accepted: accepted.json,
       sendsTimeout: true,
       options: request,
+    }).catch((error: SunwiseError) => {
+      if (!counts || error?.code !== 'ROUTE_NOT_FOUND') throw error
+      const message = 'The server is too old to count keys; update all nodes, and run "sunwise cluster upgrade"'
+      throw new SunwiseError(error.code, message)
     })
     const content = parseJson(response.body)
-    const rows = isObject(content) ? content['keys'] : undefined
-    if (!isObject(content) || !Array.isArray(rows)) {
+    const { keys: rows = counts && [], count } = isObject(content) ? content : {}
+    if (!isObject(content) || !Array.isArray(rows) || (counts && !Number.isSafeInteger(count))) {
       throw new SunwiseError('INTERNAL', 'The server returned an unreadable list', { outcome: 'none' })
     }
     const keys = rows.map((row: unknown) => {
@@ -224,7 +228,8 @@ export class HttpTransport implements Transport {
       if (key === undefined) throw new SunwiseError('INTERNAL', 'The server listed an unreadable key')
       return { key, response: values && isObject(row) ? entryIn(row) : undefined }
     })
-    return { keys, cursor: stringIn(content, 'cursor'), receipt: { degraded: content['degraded'] === true } }
+    const receipt = { degraded: content['degraded'] === true }
+    return { keys, count: count as number | undefined, cursor: stringIn(content, 'cursor'), receipt }
   }
 
   watch(request: WatchRequest): AsyncIterable<StreamEvent> {

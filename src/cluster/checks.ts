@@ -60,7 +60,7 @@ export function checkList(bucket: ResolvedBucket, options: ListRequestOptions): 
   const { r, timeoutMs, limit, prefix } = options
   return (
     checkCall(r, bucket, 'r', timeoutMs) ??
-    checkListLimit(limit) ??
+    (options.counts === true ? undefined : checkListLimit(limit)) ??
     (prefix && checkListPrefix(prefix)) ??
     (isRangeList(options) ? checkRange(options) : undefined)
   )

@@ -40,6 +40,8 @@ export const firstVersionWith = {
   restoredSettings: 2,
   /** The cluster keeps its tombstones for a removed node. */
   removedWithData: 2,
+  /** For a count, replicas send tallies instead of their keys. */
+  tallies: 2,
 } as const
 
 /** What changes for clients when a version becomes active. */

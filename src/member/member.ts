@@ -19,6 +19,7 @@ import { leaderOf } from '../buckets/strong/term.ts'
 import { BulkLoads } from '../cluster/bulk/bulk-loads.ts'
 import { type Confirm, ConfirmCall } from '../cluster/bulk/confirm.ts'
 import { ClusterPeers } from '../cluster/cluster-peers.ts'
+import { firstVersionWith } from '../cluster/cluster-version.ts'
 import { QuorumList } from '../cluster/coordinator/quorum-list.ts'
 import { DataChannel } from '../cluster/data-channel.ts'
 import { Forgetter } from '../cluster/healing/forgetter.ts'
@@ -232,7 +233,8 @@ export class ClusterMember {
       bulkLoads: this.#bulkLoads,
     })
     const { replicaWaits } = this.coordinator.parts
-    this.#lists = new QuorumList({ self, clock, replicaMap, replicas, clusterKey, replicaWaits })
+    const hasTallies = (): boolean => options.version.active >= firstVersionWith.tallies
+    this.#lists = new QuorumList({ self, clock, replicaMap, replicas, clusterKey, replicaWaits, hasTallies })
     this.inspector = new KeyInspector({ clock, replicaMap, replicas, actors: this.coordinator.parts.actors })
     this.confirm = (request, done) => {
       const parts = { self, clock, replicaMap: replicaMap(), replicas, congestion, tracker: this.repair.tracker }

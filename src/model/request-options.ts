@@ -28,7 +28,7 @@ type OptionRow = {
 const writes = ['put', 'delete', 'touch', 'increment', 'edit'] as const
 /** An edit needs a merging bucket, which has neither conditions nor idempotency keys. */
 const strongWrites = ['put', 'delete', 'touch', 'increment'] as const
-const dataCalls = ['get', ...writes, 'update', 'resolve', 'batch', 'transaction', 'list', 'clear'] as const
+const dataCalls = ['get', ...writes, 'update', 'resolve', 'batch', 'transaction', 'list', 'count', 'clear'] as const
 
 const callsAndRoutes = <const Calls extends readonly CallName[]>(...calls: Calls) => ({ calls, routes: calls })
 
@@ -39,7 +39,7 @@ const ofExpiry = {
   operations: ['put', 'touch', 'increment', 'edit'],
 } as const
 const ofIncrement = { type: 'counter', ...callsAndRoutes('increment'), operations: ['increment'] } as const
-const ofRange = { type: 'key', ...callsAndRoutes('list', 'clear') } as const
+const ofRange = { type: 'key', ...callsAndRoutes('list', 'count', 'clear') } as const
 // These are query parameters and not headers, because they change with every write. The server's
 // fast path must parse a connection's headers again whenever they change.
 const ofIdentity = { type: 'identity', routes: [...writes, 'transaction'], operations: writes } as const
@@ -49,9 +49,9 @@ const table = {
   signal: { type: 'signal', calls: [...dataCalls, 'watch'] },
 
   // Replicas.
-  r: { type: 'quorum', ...callsAndRoutes('get', 'resolve', 'batch', 'list', 'clear') },
+  r: { type: 'quorum', ...callsAndRoutes('get', 'resolve', 'batch', 'list', 'count', 'clear') },
   w: { type: 'quorum', ...ofQuorumWrites },
-  onDegraded: { type: 'callback', calls: ['get', 'touch', 'resolve', 'batch', 'list', 'clear', 'watch'] },
+  onDegraded: { type: 'callback', calls: ['get', 'touch', 'resolve', 'batch', 'list', 'count', 'clear', 'watch'] },
   durability: { type: 'durability', ...ofQuorumWrites },
 
   // Contexts and conditions.
@@ -80,7 +80,7 @@ const table = {
   // Lists and watches.
   key: { type: 'escapedKey', ...callsAndRoutes('watch') },
   onReady: { type: 'callback', calls: ['watch'] },
-  prefix: { type: 'key', ...callsAndRoutes('list', 'clear', 'watch') },
+  prefix: { type: 'key', ...callsAndRoutes('list', 'count', 'clear', 'watch') },
   all: { type: 'flag', ...callsAndRoutes('clear') },
   gt: ofRange,
   gte: ofRange,
@@ -90,7 +90,7 @@ const table = {
   limit: { type: 'limit', ...callsAndRoutes('list') },
   values: { type: 'boolean', calls: ['list', 'watch'], routes: ['get', 'list', 'watch'] },
   localFallback: { type: 'flag', routes: ['scan'] },
-  cursor: { type: 'cursor', routes: ['list', 'clear'] },
+  cursor: { type: 'cursor', routes: ['list', 'count', 'clear'] },
 
   // The form of HTTP requests and responses.
   siblings: { type: 'siblings', routes: ['get'] },

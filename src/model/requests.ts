@@ -332,6 +332,8 @@ export type ListRequestOptions = {
   readonly borrows?: boolean | undefined
   /** Also lists the deleted keys of which a replica has a record. Only without `values`. */
   readonly withDeleted?: boolean | undefined
+  /** The page has only the `count` of its keys, which may exceed `limit`. Only without `values`. */
+  readonly counts?: boolean | undefined
   readonly timeoutMs?: number | undefined
 }
 
@@ -347,6 +349,8 @@ export type ListResponseKey = {
 /** Keys are ordered by partition, then by their bytes. So they are not sorted across the bucket. */
 export type ListPage = {
   readonly keys: readonly ListResponseKey[]
+  /** Set if the list `counts`. It then has no `keys`. */
+  readonly count?: number | undefined
   /** Undefined at the end of the bucket. */
   readonly cursor: Uint8Array | undefined
   /**

@@ -122,6 +122,10 @@ export const listsTest = (name: string) => ({
   file: 'test/sim/cluster/requests/list-sim.test.ts',
   name: `Lists: ${name}`,
 })
+export const countsTest = (name: string) => ({
+  file: 'test/sim/cluster/requests/count-sim.test.ts',
+  name: `Counts: ${name}`,
+})
 export const deadListsTest = (name: string) => ({
   file: 'test/sim/cluster/requests/list-dead.test.ts',
   name: `Dead keys: ${name}`,

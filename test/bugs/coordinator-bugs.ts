@@ -16,6 +16,7 @@ import { returnedToWriter } from '../../src/model/versions/version-set.ts'
 import type { Bug } from './bug.ts'
 import {
   clusterSimTest,
+  countsTest,
   deadListsTest,
   failover,
   lists,
@@ -152,6 +153,29 @@ export const bugs: readonly Bug[] = [
     name: 'takes a key for deleted because another replica has skipped some',
     plant: () => wrapFunction(positionBefore, (_, key) => key),
     test: deadListsTest('available replicas skip them, and settle the keys on which they differ'),
+  },
+  {
+    name: 'counts the keys of one replica, although the tallies differ',
+    patch: {
+      file: 'src/cluster/coordinator/agreed-counts.ts',
+      find: 'pages.every((page) => isSame(page, tally, end))',
+      replace: 'isSame(pages[0]!, tally, end)',
+    },
+    test: countsTest('under all faults, a count has the acknowledged keys and no deleted ones'),
+  },
+  {
+    name: 'takes equal numbers of live keys for equal versions',
+    patch: {
+      file: 'src/cluster/coordinator/agreed-counts.ts',
+      find: '&& tally.low === other.low && tally.high === other.high',
+      replace: '',
+    },
+    test: countsTest('a key that is live on each replica does not count if it is dead in their join'),
+  },
+  {
+    name: 'counts a merging key without joining its siblings',
+    patch: { file: 'src/cluster/coordinator/agreed-counts.ts', find: 'tally.withSiblings > 0', replace: 'false' },
+    test: countsTest('a merging key does not count if its siblings remove each other'),
   },
   {
     name: 'lists from one replica whatever r is',

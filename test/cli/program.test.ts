@@ -797,3 +797,10 @@ test('Every command refuses a URL where it needs a path, and does not show its p
   assert.deepEqual([readdirSync('.'), server.requests], [before, []])
   for (const path of ['./s3:', 'at-12:30']) assert.equal((await run(server, ['export', path])).code, 0, path)
 })
+
+test('count names the upgrade if the server has no such route', async () => {
+  await using server = await FakeServer.start()
+  const { code, output, errors } = await run(server, ['count'])
+  assert.deepEqual([code, output], [2, ''])
+  assert.match(errors, /too old to count keys.*sunwise cluster upgrade/)
+})

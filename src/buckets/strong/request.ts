@@ -228,17 +228,19 @@ export class StrongRequests implements BucketRequests {
 
   list(bucket: ResolvedBucket, options: ListRequestOptions, done: Callback<ListPage>, lists: QuorumList): void {
     const { responses } = this.#parts
+    const rules = { hasReservedKeys: true }
     const listed: Callback<FoundPage> = (error, page) => done(error, page && strongPage(responses, bucket, page))
     if (options.localFallback === true && !lists.hasMajority(options.start?.partition ?? 0, 'strong')) {
       const degraded: Callback<FoundPage> = (error, page) =>
         listed(error, page && { ...page, receipt: page.receipt && { ...page.receipt, degraded: true } })
-      return lists.list(bucket, { ...options, r: 'quorum' }, degraded, { scope: 'site' })
+      return lists.list(bucket, { ...options, r: 'quorum' }, degraded, { ...rules, scope: 'site' })
     }
     const { r = bucket.r } = options
     // A majority must be one of the replicas that may lead. The level never degrades, because the
     // list could then miss acknowledged writes.
-    if (r === 'all' || levelCodeOf(r) === 1) lists.list(bucket, options, listed)
-    else lists.list(bucket, { ...options, r: typeof r === 'number' ? r : 'quorum' }, listed, { scope: 'strong' })
+    if (r === 'all' || levelCodeOf(r) === 1) lists.list(bucket, options, listed, rules)
+    else
+      lists.list(bucket, { ...options, r: typeof r === 'number' ? r : 'quorum' }, listed, { ...rules, scope: 'strong' })
   }
 
   #take<Response>(build: Build<Response> | undefined): StrongRequest {

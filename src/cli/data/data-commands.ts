@@ -1,5 +1,5 @@
 /**
- * The commands for keys. Each sends one request, and `list` sends one per page. `get`
+ * The commands for keys. Each sends one request, and `list` and `count` send one per page. `get`
  * writes exactly the bytes of the value. It adds a newline only on a terminal. `-o json` prints
  * `value` for text, and `value64` for other bytes.
  */
@@ -9,7 +9,7 @@ import type { Readable } from 'node:stream'
 import { SunwiseError } from '../../base/errors.ts'
 import { keyMember, textOfBytes, valueMember } from '../../client/api/key-bytes.ts'
 import type { PlainValue, TransportWriteResponse } from '../../client/api/results.ts'
-import type { Changes, Key, ListedEntry, ListedKey, WatchEvent } from '../../client/api/store.ts'
+import type { Changes, Key, KeyRange, ListedEntry, ListedKey, WatchEvent } from '../../client/api/store.ts'
 import { unchanged, type WriteKind, type WriteRequest } from '../../client/api/transport.ts'
 import { Limits } from '../../config.ts'
 import { checkIdempotencyKey } from '../../model/idempotency-key.ts'
@@ -281,14 +281,31 @@ export async function editCommand(context: CommandContext, argument: string): Pr
   await printReceipt(context, key, written, { totals })
 }
 
-/** Prints one key per line. With `--values`, the winning value follows after a tab. */
-export async function listCommand(context: CommandContext, prefix?: string): Promise<void> {
-  const limit = parsedOption(context, 'limit', integerFrom(1), 'a positive integer')
-  const values = context.options['values'] === true
+/** Returns the keys that a prefix and the options for bounds select. */
+function rangeOf(context: CommandContext, prefix: string | undefined): KeyRange {
   const bounds = ['gt', 'gte', 'lt', 'lte'].flatMap((name) => {
     const bound = textOption(context, name)
     return bound === undefined ? [] : [[name, keyOf(context, bound)] as const]
   })
+  return { ...Object.fromEntries(bounds), ...(prefix !== undefined && { prefix: keyOf(context, prefix) }) }
+}
+
+/** Prints the number of keys that `list` would print. */
+export async function countCommand(context: CommandContext, prefix?: string): Promise<void> {
+  const options = {
+    ...rangeOf(context, prefix),
+    r: levelOption(context, 'r'),
+    onDegraded: degradedWarner(context, 'read'),
+  }
+  const count = await clientOf(context).bucket().count(options)
+  await print(context.terminal.stdout, `${context.output === 'json' ? jsonText({ count }) : count}\n`)
+}
+
+/** Prints one key per line. With `--values`, the winning value follows after a tab. */
+export async function listCommand(context: CommandContext, prefix?: string): Promise<void> {
+  const limit = parsedOption(context, 'limit', integerFrom(1), 'a positive integer')
+  const values = context.options['values'] === true
+  const range = rangeOf(context, prefix)
   const r = levelOption(context, 'r')
   const client = clientOf(context)
   const listed: AsyncIterable<ListedKey & Partial<ListedEntry>> = client.bucket().list({
@@ -296,8 +313,7 @@ export async function listCommand(context: CommandContext, prefix?: string): Pro
     onDegraded: degradedWarner(context, 'read'),
     r,
     reverse: context.options['reverse'] === true,
-    ...Object.fromEntries(bounds),
-    ...(prefix !== undefined && { prefix: keyOf(context, prefix) }),
+    ...range,
     limit,
   })
   const lines = new LinePrinter(context.terminal.stdout)

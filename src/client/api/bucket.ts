@@ -60,6 +60,7 @@ import type {
   Changes,
   Check,
   ClearOptions,
+  CountOptions,
   DeleteOptions,
   DeleteResult,
   EditOptions,
@@ -452,6 +453,14 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     const keys = await pages.collect(new TimeLimit(timeoutMs, Limits.timeoutMsDefault))
     const entries = await mapInOrder(keys, (listed) => this.#listed(listed, options))
     return { entries, cursor: textOfContext(pages.cursor) }
+  }
+
+  async count(options: CountOptions = {}): Promise<number> {
+    if (this.#needsTrace()) return this.#traced('count', [options])
+    optionsOf.count.check(options)
+    return await this.#transport.keepOpen((transport) =>
+      new ListPages(transport, { ...options, values: false }).count(options.timeoutMs),
+    )
   }
 
   #needsTrace(): boolean {

@@ -1,7 +1,7 @@
 /**
- * Requests the pages of a list from a `Transport`, for `list`, `listPage` and `clear` (bucket.ts).
- * A node ends a page early, even without a key, after many deleted keys or half of its time. So one
- * call may need several requests, which share its time limit.
+ * Requests the pages of a list from a `Transport`, for `list`, `listPage`, `count` and `clear`
+ * (bucket.ts). A node ends a page early, even without a key, after many deleted keys or half of its
+ * time. So one call may need several requests, which share its time limit, except in a count.
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
@@ -108,6 +108,24 @@ export class ListPages {
       if (!hasCode(error, 'TIMEOUT')) throw error
     }
     return keys
+  }
+
+  /** Returns the number of the remaining keys. Each request has the whole time limit. */
+  async count(timeoutMs: number | undefined): Promise<number> {
+    const request = {
+      ...this.#request,
+      counts: true,
+      limit: Limits.countPageKeys,
+      ...new TimeLimit(timeoutMs).forRequest(),
+    }
+    let count = 0
+    do {
+      const page = await this.#transport.list({ ...request, cursor: this.cursor })
+      this.#report(page)
+      this.cursor = page.cursor
+      count += page.count!
+    } while (this.cursor !== undefined)
+    return count
   }
 
   async #requestPage(time: RequestLimits): Promise<Page['keys']> {

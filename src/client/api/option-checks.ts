@@ -17,6 +17,7 @@ import type {
   CallOptions,
   Check,
   ClearOptions,
+  CountOptions,
   DeleteOptions,
   EditOptions,
   GetOptions,
@@ -77,6 +78,7 @@ export const optionsOf = {
   watch: rangeValidatorOf<WatchOptions>(namesOf('watch')),
   list: rangeValidatorOf<ListOptions>(namesOf('list')),
   listPage: rangeValidatorOf<ListPageOptions>({ ...namesOf('list'), cursor: true }),
+  count: rangeValidatorOf<CountOptions>(namesOf('count')),
   bucket: new OptionValidator<BucketOptions>({ schema: true }, { validator: 'schema' }),
   putBucket: new OptionValidator<BucketOptions & CallOptions>(
     { schema: true, timeoutMs: true, signal: true },

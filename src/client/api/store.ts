@@ -394,6 +394,13 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
    */
   listPage(options?: ListPageOptions): Promise<EntryPage<ListedEntry<Content>>>
 
+  /**
+   * Returns the number of keys that `list` would yield, without fetching them. Like a list, it is
+   * no snapshot, and its time grows with the number of keys. It runs as long as it advances:
+   * `timeoutMs` limits each of its requests, and `signal` ends the whole call.
+   */
+  count(options?: CountOptions): Promise<number>
+
   /** Yields the changes of keys, without their entries. */
   watch(options: WatchOptions & { readonly values: false }): AsyncGenerator<KeyEvent, void, undefined>
   /**
@@ -763,6 +770,9 @@ export type ListPageOptions = ListOptions & {
   /** The cursor of the previous page. Without one, the page is the first. */
   readonly cursor?: string | null | undefined
 }
+
+/** The options of `count`. `r` counts the replicas of each partition. @interface */
+export type CountOptions = GetOptions & KeyRange
 
 /** The options of `clear`: either a prefix or `all`. `r` is for the list that finds the keys. */
 export type ClearOptions = BatchOptions &

@@ -70,6 +70,8 @@ export type PageRequest = Omit<ListOptions, keyof KeyRange> &
     readonly values: boolean
     /** Whether the caller accepts more than `limit` keys, so that a page can end with a partition. */
     readonly wholePartitions?: boolean
+    /** Asks only for the `count` of the keys. */
+    readonly counts?: boolean
     /** From the previous page of the same transport. */
     readonly cursor?: Page['cursor']
   }
@@ -77,6 +79,8 @@ export type PageRequest = Omit<ListOptions, keyof KeyRange> &
 export type Page = {
   /** `response` is undefined unless values were requested. */
   readonly keys: readonly { readonly key: Uint8Array; readonly response: FoundValues | undefined }[]
+  /** Set if the request `counts`. */
+  readonly count?: number | undefined
   /** Undefined on the last page. */
   readonly cursor: string | Uint8Array | undefined
   readonly receipt?: Pick<Receipt, 'degraded'> | undefined

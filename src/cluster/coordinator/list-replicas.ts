@@ -6,7 +6,7 @@
 
 import type { Receipt } from '../../model/requests.ts'
 import { bitOf, firstPosition, hasPosition, maskOf } from '../masks.ts'
-import { meetsLevel, type ReplicaHealth, shortGroups } from '../quorum.ts'
+import { meetsLevel, ReplicaHealth, shortGroups } from '../quorum.ts'
 import type { ReplicaPage } from '../replica/replica-pages.ts'
 
 /** The state of the partitions of a round that have the same replicas. */
@@ -29,6 +29,12 @@ export type ReplicaSetRead = {
   acks: number
   /** In the order in which they arrived. */
   readonly responses: NodeResponse[]
+}
+
+/** Takes the place in a round of a partition that needs no replica, because its keys are counted already. */
+export const noRead: ReplicaSetRead = {
+  ...{ partition: -1, nodes: [], epoch: 0, wanted: [], groups: [], level: 0, health: new ReplicaHealth() },
+  ...{ asked: 0, waiting: 0, acks: 0, responses: [] },
 }
 
 /** The response of a node. It has a page for each requested partition that the round still has. */

@@ -19,13 +19,15 @@ import { pooledCopyOf } from '../../base/memory/byte-pool.ts'
 import { Limits } from '../../config.ts'
 import type { KeyRecord } from '../../engine/frames/key-record.ts'
 import { positionBefore } from '../../engine/shard/key-range.ts'
+import { isReservedKey } from '../../engine/shard/reserved-keys.ts'
 import type { Clock } from '../../env.ts'
 import type { Receipt } from '../../model/requests.ts'
 import { isLive, type Version } from '../../model/versions/version-set.ts'
 import type { CursorScope } from '../cursor.ts'
 import type { Found } from '../found.ts'
 import { ListedRecords } from '../listed-records.ts'
-import { listedSetOf, type MergedKey, mergePages } from '../replica/replica-pages.ts'
+import { listedSetOf, type MergedKey, mergePages, type ReplicaPage } from '../replica/replica-pages.ts'
+import type { AgreedCounts } from './agreed-counts.ts'
 import { addsNothing, leastReceipt, pageOf, type ReplicaSetRead, receiptOf } from './list-replicas.ts'
 
 /** Returns the live values of a record, or undefined if it is malformed. */
@@ -40,6 +42,11 @@ export type OpenPage = {
   /** See `ListRequestOptions`. */
   readonly wholePartitions: boolean
   readonly withDeleted: boolean
+  readonly counts: boolean
+  /** Set if a count may use tallies. */
+  readonly agreed: AgreedCounts | undefined
+  /** Whether the bucket has internal records, which a count leaves out. */
+  readonly hasReservedKeys: boolean
   /** Where the list continues: in `partition`, after the key `after`. */
   partition: number
   after: Uint8Array | undefined
@@ -47,6 +54,8 @@ export type OpenPage = {
   wantsAllValues: boolean
   /** Whether all partitions of the round have the same replicas. */
   hasOneReplicaSet: boolean
+  /** Number of keys that the page shows. If it only `counts` them, `keys` stays empty. */
+  count: number
   readonly keys: Uint8Array[]
   readonly found: Found[]
   bytes: number
@@ -65,8 +74,8 @@ export const keysPerRequest = 256
 export const needsValues = ({ scope, valuesOf }: OpenPage): boolean => scope.values || valuesOf !== undefined
 
 /** Returns whether the page has reached its limit of keys or bytes. */
-export function isPageFull({ keys, limit, bytes }: OpenPage): boolean {
-  return keys.length >= limit || bytes >= Limits.listResponseBytesMax
+export function isPageFull({ count, limit, bytes }: OpenPage): boolean {
+  return count >= limit || bytes >= Limits.listResponseBytesMax
 }
 
 export class PageFiller {
@@ -86,11 +95,12 @@ export class PageFiller {
    */
   takePartition(page: OpenPage, read: ReplicaSetRead): 'all' | 'part' | Obstacle {
     const { partition } = page
+    const counted = takeCounted(page)
+    if (counted !== undefined) return counted
     // Fast path: most partitions have no keys with the prefix.
     if (addsNothing(read, partition, page.receipt)) return advanceTo(page, undefined)
     const pages = read.responses.map((response) => pageOf(response, partition))
-    const receipt = receiptOf(read, pages)
-    page.receipt = page.receipt === undefined ? receipt : leastReceipt(page.receipt, receipt)
+    const receipt = addReceipt(page, read, pages)
     const isSole = read.nodes.length === 1 && read.nodes[0] === this.#self
     const { keys, reach } = mergePages(pages, page.scope.bounds?.isReverse, keepsResponse(page, isSole))
     const nowMs = this.#clock.epochMs()
@@ -136,9 +146,41 @@ export class PageFiller {
       const record = keepsResponse(page, isSole) ? set : listedSetOf(pooledCopyOf(set.u8, set.start, set.end))
       page.found.push({ record, partition: page.partition, valueBytes, receipt })
     }
-    page.bytes += valueBytes
+    if (!page.counts) page.bytes += valueBytes
     return show(page, key)
   }
+}
+
+/** Adds the counts on which the replicas of a round of tallies agree, up to the first on which they do not. */
+export function takeTallies(page: OpenPage, round: readonly ReplicaSetRead[]): void {
+  for (const read of new Set(round))
+    addReceipt(
+      page,
+      read,
+      read.responses.map((response) => pageOf(response, read.partition)),
+    )
+  page.agreed!.compare(page.partition, round, page.valuesOf !== undefined)
+  takeAllCounted(page)
+}
+
+/** Passes the next partitions, as long as their keys are counted already. */
+export function takeAllCounted(page: OpenPage): void {
+  while (takeCounted(page) === 'all');
+}
+
+/** Like `takePartition`, but returns undefined unless replicas have agreed on the count of the partition. */
+function takeCounted(page: OpenPage): 'all' | 'part' | undefined {
+  const counted = page.agreed?.take(page.partition)
+  if (counted === undefined) return undefined
+  page.count += counted.keys
+  return advanceTo(page, counted.end)
+}
+
+/** Returns the receipt of a partition, and makes that of the page no stronger. */
+function addReceipt(page: OpenPage, read: ReplicaSetRead, pages: readonly ReplicaPage[]): Receipt {
+  const receipt = receiptOf(read, pages)
+  page.receipt = page.receipt === undefined ? receipt : leastReceipt(page.receipt, receipt)
+  return receipt
 }
 
 /**
@@ -161,6 +203,9 @@ function liveBytesOf(record: KeyRecord, nowMs: number, valuesOf?: ValuesOfRecord
 }
 
 function show(page: OpenPage, key: Uint8Array): 'shown' {
+  if (page.counts && page.hasReservedKeys && isReservedKey(key)) return 'shown'
+  page.count++
+  if (page.counts) return 'shown'
   page.keys.push(key)
   page.bytes += key.length
   return 'shown'

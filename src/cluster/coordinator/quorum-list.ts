@@ -12,6 +12,9 @@
  * which shows whether they agree. All replicas skip their **dead** (deleted or expired) keys.
  * page-filler.ts decides which keys the page shows, and when the replicas must send more.
  *
+ * A count is a list that keeps no keys. Where it can, it asks the replicas for tallies of their keys
+ * instead, and lists only the partitions whose tallies differ (agreed-counts.ts).
+ *
  * If nodes are slower than usual, one more replica of each pending partition is queried, as for
  * reads (quorum-call.ts). Slow nodes are queried last for the rest of the list. An error concerns
  * only the first partition of a request. The others are read from other replicas, or in the next
@@ -46,10 +49,9 @@ import { partitionOfSlot, slotOfTag } from '../../model/slots.ts'
 import { badCursor, isRangeList } from '../checks.ts'
 import { CursorCodec } from '../cursor.ts'
 import type { FoundPage } from '../found.ts'
-import { bitOf, countOf, maskOf, nodesIn } from '../masks.ts'
+import { bitOf, maskOf } from '../masks.ts'
 import {
   acksOfGroups,
-  acksOfLevel,
   countedGroups,
   decideQuorum,
   levelCodeOf,
@@ -65,13 +67,16 @@ import { type PageRange, type ReplicaPage, readPages } from '../replica/replica-
 import { scopeOfLevelCode } from '../replica/replica-plan.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { ReplicaWaits } from '../replica-waits.ts'
-import { isStarting, isTransientForRead, waitedTooLong, withSiteAdvice, wrongEpoch } from '../request-errors.ts'
+import { isStarting, isTransientForRead, waitedTooLong, wrongEpoch } from '../request-errors.ts'
+import { AgreedCounts, readTallyPages } from './agreed-counts.ts'
+import { ofPartition, quorumNotMet, roundTimedOut, unreadable } from './list-errors.ts'
 import {
   assignReplicas,
   endBefore,
   isEnough,
   isInRound,
   type NodeQuery,
+  noRead,
   type ReplicaSetRead,
   readsOf,
 } from './list-replicas.ts'
@@ -81,6 +86,8 @@ import {
   needsValues,
   type OpenPage,
   PageFiller,
+  takeAllCounted,
+  takeTallies,
   type ValuesOfRecord,
 } from './page-filler.ts'
 
@@ -95,6 +102,8 @@ export type QuorumListOptions = {
   readonly replicaWaits?: ReplicaWaits
   /** Maximum number of pages being built. Further ones wait. Default: `Limits.listsPendingMax`. */
   readonly listsMax?: number
+  /** Whether all replicas can send tallies. Default: yes. */
+  readonly hasTallies?: () => boolean
 }
 
 /** Options with which a kind of bucket adapts the list. */
@@ -103,6 +112,8 @@ export type ListRules = {
   readonly scope?: ScopeKind
   /** For records whose versions do not show whether the key exists. */
   readonly valuesOf?: ValuesOfRecord
+  /** The bucket has internal records, which a count leaves out. */
+  readonly hasReservedKeys?: boolean
 }
 
 /** A request to one node. */
@@ -140,6 +151,8 @@ type List = OpenPage & {
    * partitions are left to the next round.
    */
   round: ReplicaSetRead[]
+  /** Whether the round asks for tallies instead of keys. */
+  isTallying: boolean
   /** When to query one more replica. */
   hedgeAtMs: number
   /** When to repeat the round, because too few replicas could respond. Otherwise infinite. */
@@ -156,8 +169,8 @@ type List = OpenPage & {
 
 /**
  * Number of partitions in the first round. If they do not fill the page, the bucket has few keys,
- * and one more round may read all others. Only the first page of a prefix reads all at once: few
- * keys match most prefixes, and a later page shows that many do.
+ * and one more round may read all others. Only the first page of a prefix or a count reads all at
+ * once: few keys match most prefixes, and a later page shows that many do.
  */
 const firstWindow = 64
 /** Maximum size of the responses to requests that are sent together. */
@@ -177,8 +190,8 @@ export class QuorumList {
   readonly #lists: List[] = []
   /** Needs no bound, because each connection or call of the library requests one page at a time. */
   readonly #waiting: WaitQueue
-  /** Response times of other nodes. */
-  readonly #latency = new LatencyEstimate()
+  /** Response times of other nodes. Tallies take longer, because they cover many more keys. */
+  readonly #latencies = { ofKeys: new LatencyEstimate(), ofTallies: new LatencyEstimate() }
   #tickedMs = 0
 
   constructor(options: QuorumListOptions) {
@@ -221,6 +234,7 @@ export class QuorumList {
       after = undefined
     }
     const isFirstPage = options.cursor === undefined && (options.start?.partition ?? 0) === 0
+    const counts = options.counts === true
     const nowMs = this.#options.clock.monotonicMs()
     const list: List = {
       bucket,
@@ -232,6 +246,9 @@ export class QuorumList {
       hasOneReplicaSet: false,
       wholePartitions: options.wholePartitions === true,
       withDeleted: options.withDeleted === true,
+      counts,
+      agreed: counts && this.#options.hasTallies?.() !== false ? new AgreedCounts() : undefined,
+      hasReservedKeys: rules.hasReservedKeys === true,
       level,
       replicaScope: rules.scope ?? scopeOfLevelCode(level),
       resyncing: undefined,
@@ -241,12 +258,14 @@ export class QuorumList {
       endPartition,
       partition,
       after,
-      window: prefix.length > 0 && isFirstPage ? Limits.partitions : firstWindow,
+      window: (prefix.length > 0 || counts) && isFirstPage ? Limits.partitions : firstWindow,
       round: [],
+      isTallying: false,
       hedgeAtMs: 0,
       againAtMs: Number.POSITIVE_INFINITY,
       queries: new Set(),
       slow: new Set(),
+      count: 0,
       keys: [],
       found: [],
       bytes: 0,
@@ -275,7 +294,7 @@ export class QuorumList {
       const request = { bucketId: list.bucket.id, partition: list.partition }
       for (const { node, sentMs } of list.queries)
         if (sentMs <= this.#tickedMs) this.#options.replicaWaits?.record(request, node, this.#tickedMs, nowMs)
-      if (list.deadlineMs <= nowMs) this.#expire(list)
+      if (list.deadlineMs <= nowMs) this.#fail(list, roundTimedOut(list.round))
       else if (list.againAtMs <= nowMs) this.#beginRound(list)
       else if (list.hedgeAtMs <= nowMs) this.#hedge(list, nowMs)
     }
@@ -286,14 +305,21 @@ export class QuorumList {
   // Rounds.
 
   #beginRound(list: List): void {
-    const { partition, endPartition, window } = list
-    if (partition >= endPartition) return this.#respond(list)
+    const { partition, window, agreed } = list
+    if (partition >= list.endPartition) return this.#respond(list)
+    const lastToList = agreed?.lastToList(list)
+    const endPartition = lastToList === undefined ? list.endPartition : lastToList + 1
+    list.isTallying = agreed !== undefined && lastToList === undefined
     list.round = []
     list.againAtMs = Number.POSITIVE_INFINITY
-    list.hedgeAtMs = this.#options.clock.monotonicMs() + this.#latency.hedgeMs
+    list.hedgeAtMs = this.#options.clock.monotonicMs() + this.#latencyOf(list).hedgeMs
     const replicaMap = this.#options.replicaMap()
     const byReaders = new Map<readonly string[], ReplicaSetRead>()
     for (let next = partition; next < Math.min(partition + window, endPartition); next++) {
+      if (agreed?.has(next) === true) {
+        list.round.push(noRead)
+        continue
+      }
       const readers = replicaMap.readersOf(next, list.replicaScope)
       // A replica resyncs single partitions. If this one shared its read, the list could leave that
       // replica out, and degrade, for the other partitions too.
@@ -319,23 +345,18 @@ export class QuorumList {
     this.#query(list, reads)
   }
 
+  #latencyOf({ isTallying }: List): LatencyEstimate {
+    return isTallying ? this.#latencies.ofTallies : this.#latencies.ofKeys
+  }
+
   #decide({ beganMs, deadlineMs }: List, { wanted, level, health }: ReplicaSetRead): QuorumDecision {
     const nowMs = this.#options.clock.monotonicMs()
     return decideQuorum(wanted, level, health, nowMs - beganMs, deadlineMs - nowMs)
   }
 
-  #notMet(list: List, { partition, nodes: all, groups, level }: ReplicaSetRead, able: number): SunwiseError {
-    const replicaMap = this.#options.replicaMap()
-    const group = groups.find((each) => !meetsLevel([each], level, able)) ?? groups[0]!
-    const nodes = nodesIn(all, group)
-    const [acks, needed, replicas] = [countOf(group & able), acksOfLevel(level, nodes.length), nodes.length]
-    const [site, ...others] = new Set(nodes.map((node) => replicaMap.siteOf(node)))
-    const isFar = others.length === 0 && site !== replicaMap.siteOf(this.#options.self)
-    const available = `${acks} of ${replicas} replicas${isFar ? ` in the site "${site}"` : ''} available`
-    const extra = { needed, acks, replicas, partition, ...(isFar && { site }) }
-    const message = `Cannot list partition ${partition}: ${available}, ${needed} required`
-    const error = new SunwiseError('QUORUM_NOT_MET', message, { outcome: 'none', extra })
-    return withSiteAdvice(error, replicaMap, nodes, list.replicaScope === 'strong')
+  #notMet({ replicaScope }: List, read: ReplicaSetRead, able: number): SunwiseError {
+    const { replicaMap, self } = this.#options
+    return quorumNotMet(read, able, { replicaMap: replicaMap(), self, isStrong: replicaScope === 'strong' })
   }
 
   #repeatRound(list: List): void {
@@ -368,8 +389,9 @@ export class QuorumList {
   #queryNode(list: List, node: string, { reads, partitions, sendsValues }: NodeQuery, bytesMax: number): void {
     const { clock, replicas } = this.#options
     const after = partitions[0] === list.partition ? list.after : undefined
-    const withValues = needsValues(list) && (sendsValues || list.wantsAllValues)
-    const isValueless = needsValues(list) && !withValues
+    const isValueNeeded = needsValues(list) && !list.isTallying
+    const withValues = isValueNeeded && (sendsValues || list.wantsAllValues)
+    const isValueless = isValueNeeded && !withValues
     const { prefix, bounds } = list.scope
     const range = { partitions, prefix, after, bounds, isValueless }
     const sentMs = clock.monotonicMs()
@@ -384,12 +406,13 @@ export class QuorumList {
     // If this node is the only replica, nothing is merged. So its shard can fill the whole page in
     // one response (`sole`).
     const isAlone = node === this.#options.self && reads.every(({ nodes }) => nodes.length === 1)
-    const wanted = list.limit - list.keys.length
+    const wanted = Math.min(list.isTallying ? list.limit : list.limit - list.count, Limits.listLimitMax)
     // Raise the limit by the dead keys seen so far, because more are likely to follow. With a small
     // limit, every few dead keys would cost a round.
-    const limit = isAlone ? wanted : Math.min(keysPerRequest, wanted + list.dead)
-    const withDead = !isAlone && (list.withDeleted || list.dead < list.deadWanted)
+    const limit = isAlone || list.isTallying ? wanted : Math.min(keysPerRequest, wanted + list.dead)
+    const withDead = !isAlone && !list.isTallying && (list.withDeleted || list.dead < list.deadWanted)
     const liveAtMs = withDead ? undefined : clock.epochMs()
+    const tallies = list.hasReservedKeys ? 'withoutReserved' : 'all'
     const request = {
       partitions,
       bucketId: list.bucket.id,
@@ -402,7 +425,8 @@ export class QuorumList {
       isValueless,
       liveAtMs,
       sole: isAlone ? { wholePartitions: list.wholePartitions } : undefined,
-    }
+      tallies: list.isTallying ? tallies : undefined,
+    } as const
     replicas
       .of(node)
       .page(request, { purpose: 'client', timeoutMs }, (error, page) => this.#take(query, page ?? error!))
@@ -413,14 +437,16 @@ export class QuorumList {
     if (!query.list.queries.delete(query)) return
     const { list, node, reads, range, sentMs } = query
     for (const read of reads) read.waiting &= ~bitOf(read.nodes.indexOf(node))
-    const pages = response instanceof SunwiseError ? response : (readPages(range, response) ?? unreadable(node))
+    const pagesIn = list.isTallying ? readTallyPages : readPages
+    const pages = response instanceof SunwiseError ? response : (pagesIn(range, response) ?? unreadable(node))
     if (pages instanceof SunwiseError) {
       // An error concerns only the first partition of the request.
       if (pages.code === 'RESYNCING') recordResyncing(list, reads[0]!.partition, node)
       return this.#queryOthers(list, reads, pages)
     }
     const { self, clock, replicaMap } = this.#options
-    if (node !== self && replicaMap().speedOf(node) === 'normal') this.#latency.record(clock.monotonicMs() - sentMs)
+    if (node !== self && replicaMap().speedOf(node) === 'normal')
+      this.#latencyOf(list).record(clock.monotonicMs() - sentMs)
     // A node that responds is no longer slow. Otherwise a node that was late once would rank as low
     // as a node that never responds.
     list.slow.delete(node)
@@ -469,7 +495,7 @@ export class QuorumList {
   }
 
   #hedge(list: List, nowMs: number): void {
-    list.hedgeAtMs = nowMs + this.#latency.hedgeMs
+    list.hedgeAtMs = nowMs + this.#latencyOf(list).hedgeMs
     for (const query of list.queries) list.slow.add(query.node)
     const lacking = readsOf(list).filter((read) => !isEnough(read))
     for (const { nodes, health } of lacking) healthOf(this.#options.replicaMap(), nodes, health)
@@ -485,19 +511,25 @@ export class QuorumList {
   #endRoundIfComplete(list: List): void {
     if (list.isEnded || !readsOf(list).every((read) => isEnough(read))) return
     list.queries.clear()
-    const keysBefore = list.keys.length
-    for (const read of list.round) {
+    const { count: keysBefore, partition, after } = list
+    if (list.isTallying) {
+      takeTallies(list, list.round)
+      // A page must not end before it has advanced, as below.
+      if (list.partition === partition && list.after === after) return this.#beginRound(list)
+    }
+    for (const read of list.isTallying ? [] : list.round) {
       const taken = this.#filler.takePartition(list, read)
       if (taken === 'unreadable') return this.#fail(list, ofPartition(list.partition, unreadable('a replica')))
       // Read the key again now. If the page ended here without a key, the next page would again ask
       // for too little and stop at the same key, forever.
-      if (taken === 'undecided' && list.keys.length === 0) return this.#beginRound(list)
+      if (taken === 'undecided' && list.count === 0) return this.#beginRound(list)
       if (taken !== 'all' || isPageFull(list)) break
     }
+    takeAllCounted(list)
     const isLate = list.softDeadlineMs <= this.#options.clock.monotonicMs()
     const hasManyDead = list.dead >= deadKeysMax || list.skipped >= skippedKeysMax
     if (isPageFull(list) || isLate || hasManyDead) return this.#respond(list)
-    list.window = nextWindow(list, list.keys.length - keysBefore)
+    list.window = nextWindow(list, list.count - keysBefore)
     this.#beginRound(list)
   }
 
@@ -509,18 +541,8 @@ export class QuorumList {
     const cursor = isListDone ? undefined : this.#cursors.encode(scope, { partition, after })
     this.#end(list)
     const skippedKeys = list.dead + Math.round(list.skipped)
-    list.done(undefined, { keys, found, cursor, receipt, skippedKeys, borrows })
-  }
-
-  #expire(list: List): void {
-    const silent = list.round.filter((read) => !isEnough(read))
-    const { partition, waiting, acks, nodes, groups, level } = silent[0]!
-    const others = silent.length === 1 ? '' : ` (${silent.length - 1} more partitions are affected)`
-    const who = waiting === 0 ? '' : `: no response from ${nodesIn(nodes, waiting).join(', ')}`
-    const message =
-      `Cannot list partition ${partition}: ` +
-      `${countOf(acks)} of the ${acksOfGroups(groups, level)} required replicas responded before the deadline${others}${who}`
-    this.#fail(list, new SunwiseError('TIMEOUT', message, { outcome: 'none', extra: { partition } }))
+    const count = list.counts ? list.count : undefined
+    list.done(undefined, { keys, found, count, cursor, receipt, skippedKeys, borrows })
   }
 
   #fail(list: List, error: SunwiseError): void {
@@ -553,25 +575,16 @@ function boundsOf(prefix: Uint8Array, options: ListRequestOptions): ListBounds |
 }
 
 /** Returns the number of partitions for the next round, after a round that added `added` keys. */
-function nextWindow({ round, window, keys, limit }: List, added: number): number {
+function nextWindow({ round, window, count, limit }: List, added: number): number {
   // If the round was cut short, as by a full response, a much larger one would be cut short too.
   const most = round.length < window ? 2 * round.length : Limits.partitions
   // Keys are spread evenly, so the last round predicts how many partitions will fill the page.
   // The factor is a margin. If the round added no key, the prediction is infinite.
-  const enough = Math.ceil((1.25 * round.length * (limit - keys.length)) / added)
+  const enough = Math.ceil((1.25 * round.length * (limit - count)) / added)
   return Math.max(firstWindow, Math.min(most, enough))
 }
 
 function recordResyncing(list: List, partition: number, node: string): void {
   const earlier = list.resyncing?.partition === partition ? list.resyncing.nodes : []
   list.resyncing = { partition, nodes: [...new Set([...earlier, node])] }
-}
-
-function ofPartition(partition: number, { code, message }: SunwiseError): SunwiseError {
-  const fullMessage = `Cannot list partition ${partition}: ${message}`
-  return new SunwiseError(code, fullMessage, { outcome: 'none', extra: { partition } })
-}
-
-function unreadable(node: string): SunwiseError {
-  return new SunwiseError('INTERNAL', `Cannot read the keys that ${node} sent`, { outcome: 'none' })
 }

@@ -66,7 +66,8 @@ export class LocalLists {
       if (page === undefined || request.sole !== undefined) return done(error, page)
       const { entries, covered, end } = page
       const isShardDone = end === undefined && covered < partitions.length && shardAt(covered) !== shardAt(0)
-      const keysLeft = isShardDone ? limit - entryCountOf(entries) : 0
+      // The limit of tallies says where to split a partition, so it must be the same on all shards.
+      const keysLeft = isShardDone ? limit - (request.tallies === undefined ? entryCountOf(entries) : 0) : 0
       const leftMs = deadlineMs - clock.monotonicMs()
       if (keysLeft <= 0 || entries.length >= bytesMax || leftMs <= 0) return done(undefined, page)
       const kept = request.borrows === true ? { ...page, entries: copyOf(entries) } : page

@@ -4,6 +4,7 @@
  */
 import { compareBytes, copyOf, noBytes } from '../../base/bytes.ts'
 import { compareKeys, isInRange, type KeySelection, rangeOf } from '../../engine/shard/key-range.ts'
+import type { PartitionTally } from '../../engine/shard/tally-codec.ts'
 import { EntryReader } from '../../engine/storage/page-entries.ts'
 import { partitionOfSlot, slotOfKey } from '../../model/slots.ts'
 import type { StoredPage } from './local-lists.ts'
@@ -17,6 +18,8 @@ export type ReplicaPage = Pick<StoredPage, 'entries' | 'end' | 'isDurable'> & {
   readonly isValueless?: boolean | undefined
   /** The replica has left out dead keys, so it may have a record of a key that the page lacks. */
   readonly hasSkipped?: boolean | undefined
+  /** Stands for the entries, if the replica was asked for tallies and has keys. */
+  readonly tally?: PartitionTally | undefined
 }
 
 /** A portable record within a page. It is empty if a sole replica has left it out. */

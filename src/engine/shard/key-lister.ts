@@ -17,6 +17,7 @@ import { PoolingAllocator } from '../../base/memory/buffer-allocator.ts'
 import { type Arena, offsetInSlab } from '../storage/memory/arena.ts'
 import type { HashIndex } from '../storage/memory/hash-index.ts'
 import { compareRecords, compareTo, type RecordVisitor, type SortedKeys } from '../storage/memory/sorted-keys.ts'
+import { bucketIdAt } from '../storage/record.ts'
 import {
   type MergeInput,
   MergingIterator,
@@ -74,6 +75,30 @@ export class KeyLister {
     }
   }
 
+  /**
+   * Returns all keys of the range that are in memory, unsorted, or undefined if there are `limit` or
+   * more. The partition must be small enough for a pass, and have no such keys in tables.
+   */
+  unsortedKeys(partition: number, range: KeySearch, limit: number): KeyPage | undefined {
+    const arena = this.#arena
+    const records: ListedRecord[] = []
+    let skipped = 0
+    const addresses: number[] = []
+    this.#visitAll(partition, (address) => void addresses.push(address))
+    // Most records are not in the CPU's cache. A loop that does little else fetches several at once.
+    let count = 0
+    for (const address of addresses)
+      if (bucketIdAt(arena.i32Of(address), offsetInSlab(address)) === range.bucketId) addresses[count++] = address
+    for (let index = 0; index < count; index++) {
+      const record = listedRecordAt(arena, addresses[index]!)
+      if (!isWithin(record.u8, record.i32, record.at, range)) continue
+      if (isListed(record.u8, record.i32, record.at, range)) records.push(record)
+      else skipped++
+    }
+    const visits = this.#index.entriesOf(partition)
+    return records.length < limit ? { records, visits, skipped, stoppedAt: undefined } : undefined
+  }
+
   /** Lets the next pages reuse the memory of all earlier ones. */
   releasePages(): void {
     this.#copies.rewind()
@@ -112,13 +137,17 @@ export class KeyLister {
       // Sorting at twice the limit bounds the memory, and needs only one sort per `limit` keys.
       if (found.fullness >= 2) bound = found.keepFirst(compare)
     }
-    for (let position = 0; position < this.#index.directorySize(partition); )
-      position = this.#index.visitChunk(partition, position, visit)
+    this.#visitAll(partition, visit)
     bound = found.keepFirst(compare)
     return found.toResident(
       this.#index.entriesOf(partition),
       bound === 0 ? undefined : keyOf(listedRecordAt(arena, bound)),
     )
+  }
+
+  #visitAll(partition: number, visit: (address: number) => void): void {
+    for (let position = 0; position < this.#index.directorySize(partition); )
+      position = this.#index.visitChunk(partition, position, visit)
   }
 
   #inOrder(order: SortedKeys, range: KeySearch, found: ResidentCollector): ResidentRecords {

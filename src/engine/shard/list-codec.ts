@@ -15,7 +15,7 @@
  *
  * The entries are those of engine/storage/page-entries.ts. They have values only with
  * `ListFlag.withValues`. Without that flag and with `ListFlag.sole`, the record of a key with a
- * single version is left out.
+ * single version is left out. With `ListFlag.tallies`, the entries are those of tally-codec.ts.
  */
 import { ByteReader, ByteWriter, copyBytes, copyOf, noBytes, u16At } from '../../base/bytes.ts'
 import { Limits } from '../../config.ts'
@@ -25,7 +25,15 @@ import type { ResponseFrame } from '../frames/response-frame.ts'
 import type { KeySelection } from './key-range.ts'
 
 /** `whole`: a partition is not split between pages, if it fits into one. */
-const ListFlag = { withValues: 1, whole: 2, reverse: 4, valueless: 8, sole: 16 } as const
+const ListFlag = {
+  withValues: 1,
+  whole: 2,
+  reverse: 4,
+  valueless: 8,
+  sole: 16,
+  tallies: 32,
+  withoutReserved: 64,
+} as const
 const pageHeadBytes = 12
 const writer = new ByteWriter()
 
@@ -54,6 +62,11 @@ export type ReplicaListRequest = KeySelection & {
    * responses.
    */
   readonly sole?: { readonly wholePartitions: boolean } | undefined
+  /**
+   * Asks for tallies instead of keys (list-tallies.ts), which in a strong bucket leave out its
+   * reserved keys. Only in ascending order, and from other nodes only with `firstVersionWith.tallies`.
+   */
+  readonly tallies?: 'all' | 'withoutReserved' | undefined
 }
 
 /** Keys of partitions with this replica's version sets, ordered by partition and key. */
@@ -78,6 +91,8 @@ export function encodeList(request: ReplicaListRequest): RequestFrame {
     (withValues ? ListFlag.withValues : 0) |
       (isValueless === true ? ListFlag.valueless : 0) |
       (sole === undefined ? 0 : ListFlag.sole) |
+      (request.tallies === undefined ? 0 : ListFlag.tallies) |
+      (request.tallies === 'withoutReserved' ? ListFlag.withoutReserved : 0) |
       (sole?.wholePartitions === true ? ListFlag.whole : 0) |
       (bounds?.isReverse === true ? ListFlag.reverse : 0),
   )
@@ -108,7 +123,21 @@ export function decodeList(frame: RequestFrame): ReplicaListRequest | undefined 
   const sole = (flags & ListFlag.sole) === 0 ? undefined : { wholePartitions: (flags & ListFlag.whole) !== 0 }
   const withValues = (flags & ListFlag.withValues) !== 0
   const isValueless = (flags & ListFlag.valueless) !== 0
-  return { partitions, bucketId, prefix, after, bounds, limit, bytesMax, withValues, isValueless, liveAtMs, sole }
+  const request = {
+    partitions,
+    bucketId,
+    prefix,
+    after,
+    bounds,
+    limit,
+    bytesMax,
+    withValues,
+    isValueless,
+    liveAtMs,
+    sole,
+  }
+  if ((flags & ListFlag.tallies) === 0) return request
+  return { ...request, tallies: (flags & ListFlag.withoutReserved) === 0 ? 'all' : 'withoutReserved' }
 }
 
 /** Returns the partitions of a `list` request that is well formed. */

@@ -8,7 +8,8 @@
  * 2. Find its **key order**, which is a sorted index of its keys in memory. Without one, the list
  *    makes a **pass** over all of them.
  * 3. Read a page of its keys (key-lister.ts).
- * 4. Take the records that fit into the response (list-selection.ts).
+ * 4. Take the records that fit into the response (list-selection.ts). For a count, add them to its
+ *    tallies instead (list-tallies.ts).
  *
  * A key is **dead** if it is deleted or expired. Most requests let the shard skip dead keys, and
  * the response has only their number. Later lists jump over long runs of them (dead-ranges.ts).
@@ -25,6 +26,7 @@ import { type KeyPage, type KeySearch, keyOf } from './key-page.ts'
 import { rangeOf } from './key-range.ts'
 import type { ReplicaListRequest } from './list-codec.ts'
 import { ListSelection } from './list-selection.ts'
+import type { ListTallies } from './list-tallies.ts'
 import type { PrefixFilter } from './prefix-filter.ts'
 import type { SortedKeysCache } from './sorted-keys-cache.ts'
 
@@ -32,6 +34,8 @@ import type { SortedKeysCache } from './sorted-keys-cache.ts'
 export const visitsMax = 6000
 /** Maximum records checked per partition if tables are read too, which is slower. */
 const partitionVisitsMax = 2000
+/** Maximum records in one page of a partition whose keys are tallied. */
+const tallyPageRecords = 1024
 /** Cost of searching an empty partition, in records. */
 const visitsPerPartition = 20
 /** Cost of skipping a partition that filters rule out, in records. */
@@ -52,7 +56,9 @@ export type ScanSources = {
 }
 
 /** A decoded `list` request. It has only the partitions that are still to be listed. */
-export type ScanCommand = Omit<ReplicaListRequest, 'sole'> & {
+export type ScanCommand = Omit<ReplicaListRequest, 'sole' | 'tallies'> & {
+  /** Set if the response has tallies instead of keys. The scan adds to them. */
+  readonly tallies: ListTallies | undefined
   /**
    * Returns all keys of a partition if they fit in the response, even if that exceeds `limit`. A
    * client that streams a list then sees each small partition as of one moment.
@@ -105,6 +111,7 @@ export class ListScan {
   /** Number of partitions whose memory no filter has ruled out, and of those that had a record. */
   #searched = 0
   #matched = 0
+  #hasTallied = false
 
   /** The records of the previous scan become invalid. */
   constructor(sources: ScanSources, wanted: ScanCommand, monotonicMs: number) {
@@ -131,12 +138,18 @@ export class ListScan {
   #listPartitions(): ScanResult {
     const { partitions } = this.#wanted
     let index = 0
-    for (; index < partitions.length && !this.selection.isFull && this.visits < visitsMax; index++) {
+    for (; index < partitions.length && !this.#isFullAt(index) && this.visits < visitsMax; index++) {
       if (this.#isRuledOut(partitions[index]!)) continue
       const result = this.#listPartition(index)
       if (result !== undefined) return result
     }
-    return { index, end: undefined, isFinal: index === partitions.length || this.selection.isFull }
+    return { index, end: undefined, isFinal: index === partitions.length || this.#isFullAt(index) }
+  }
+
+  /** Whether the response takes no more records of the partition at `index`. */
+  #isFullAt(index: number): boolean {
+    const { tallies, partitions } = this.#wanted
+    return tallies === undefined ? this.selection.isFull : tallies.capacity(partitions[index]!) === 0
   }
 
   /** Whether neither memory nor tables can have a key of the list in a partition. */
@@ -181,6 +194,9 @@ export class ListScan {
     const staysWhole = wanted.wholePartitions && after === undefined
     const search = this.#searchAfter(partition, after, staysWhole)
 
+    const unsorted = this.#unsortedKeys(partition, search)
+    if (unsorted !== undefined) return this.#tally(index, this.#addWork(unsorted), staysWhole, false)
+
     const order = this.#findOrder(partition, search, after)
     // The list starts over once the order is built, which would discard the results of earlier
     // partitions. So it waits only if this partition is its first.
@@ -193,22 +209,46 @@ export class ListScan {
     // partition, and gets the error.
     if (page instanceof SunwiseError) return isFirst ? page : stopBefore(index)
     if (page === 'needsBlocks') return this.#mayFetch ? page : stopBefore(index)
-    this.visits += page.visits + visitsPerPartition
-    wanted.skipped += page.skipped
-    if (page.records.length + page.skipped > 0) this.#matched++
+    this.#addWork(page)
     this.#sources.deadRanges.remember(partition, search, page, this.#monotonicMs)
 
-    return this.#take(index, page, staysWhole)
+    if (wanted.tallies === undefined) return this.#take(index, page, staysWhole)
+    return this.#tally(index, page, staysWhole, page.records.length === search.limit)
+  }
+
+  /** Records the work that a page has cost, and returns the page. */
+  #addWork(page: KeyPage): KeyPage {
+    this.visits += page.visits + visitsPerPartition
+    this.#wanted.skipped += page.skipped
+    if (page.records.length + page.skipped > 0) this.#matched++
+    return page
+  }
+
+  /**
+   * Returns the rest of a partition without sorting it, if tallies can take all of it from memory,
+   * and a pass is likely to be faster than a search in a key order.
+   */
+  #unsortedKeys(partition: number, search: KeySearch): KeyPage | undefined {
+    const { tallies, prefix } = this.#wanted
+    const { orders, lister } = this.#sources
+    if (tallies === undefined || (prefix.length > 0 && !tallies.isPassWorthwhile)) return undefined
+    if (orders.isNeeded(partition) || this.#mayBeInTables(partition)) return undefined
+    const page = lister.unsortedKeys(partition, search, tallies.capacity(partition))
+    if (page !== undefined) tallies.recordPass(page)
+    return page
   }
 
   /**
    * Returns the search for a partition, limited to what the response and the iteration have left.
    */
   #searchAfter(partition: number, after: Uint8Array | undefined, staysWhole: boolean): ReusedSearch {
-    const { bytesMax } = this.#wanted
+    const { bytesMax, tallies } = this.#wanted
     const search = after === undefined ? this.#wholeRange : newSearch(this.#wanted, after)
-    // Request one extra key, to find out whether the partition has more.
-    search.limit = this.selection.capacity(staysWhole) + 1
+    // A list of keys requests an extra one, to find out whether the partition has more.
+    search.limit =
+      tallies === undefined
+        ? this.selection.capacity(staysWhole) + 1
+        : Math.min(tallies.capacity(partition), tallyPageRecords)
     search.bytesMax = staysWhole ? bytesMax : Math.max(1, bytesMax - this.selection.bytes)
     search.visitsMax = Math.max(1, Math.min(partitionVisitsMax, visitsMax - this.visits))
     const isTraversal = after !== undefined && search.isMerged && search.high === undefined
@@ -275,7 +315,7 @@ export class ListScan {
    * only once.
    */
   get #mayFetch(): boolean {
-    return this.selection.isEmpty && this.#wanted.fetched === undefined
+    return this.selection.isEmpty && !this.#hasTallied && this.#wanted.fetched === undefined
   }
 
   /**
@@ -292,6 +332,17 @@ export class ListScan {
       return { index, end: taken > 0 ? keyOf(page.records[taken - 1]!) : undefined, isFinal: true }
     }
     return page.stoppedAt === undefined ? undefined : { index, end: page.stoppedAt, isFinal: selection.isFull }
+  }
+
+  /** Like `#take`, for tallies. They take the whole page, which may be followed by more keys if it `isFull`. */
+  #tally(index: number, { records, stoppedAt }: KeyPage, staysWhole: boolean, isFull: boolean): ListStop | undefined {
+    // The next iteration has the most time to read the partition at one moment.
+    if (staysWhole && index > 0 && stoppedAt !== undefined) return stopBefore(index)
+    const end = isFull ? keyOf(records.at(-1)!) : stoppedAt
+    this.#wanted.tallies!.add(this.#wanted.partitions[index]!, records)
+    this.#hasTallied ||= records.length > 0
+    this.#sources.lister.releasePages()
+    return end === undefined ? undefined : { index, end, isFinal: this.#isFullAt(index) }
   }
 }
 

@@ -29,6 +29,7 @@ import { rangeOf, startOf } from './key-range.ts'
 import { decodeList, pageBytes, writePage } from './list-codec.ts'
 import { ListScan, type ListStop, type ScanCommand, type ScanSources, visitsMax } from './list-scan.ts'
 import { capacityOf } from './list-selection.ts'
+import { ListTallies } from './list-tallies.ts'
 import type { Responses } from './shard-responses.ts'
 import { SortedKeysCache } from './sorted-keys-cache.ts'
 
@@ -63,7 +64,7 @@ const entriesBytesKept = 2048 * 1024
 type ListCommand = ScanCommand & {
   readonly thread: number
   readonly requestId: number
-  /** After this time, a list that skips dead keys responds with how far it has come. */
+  /** After this time, a list that tallies or skips dead keys responds with how far it has come. */
   readonly softDeadlineMs: number
   readonly found: Found
 }
@@ -130,6 +131,7 @@ export class Lists {
       withValues: request.withValues,
       isValueless: request.isValueless,
       liveAtMs: request.liveAtMs,
+      tallies: request.tallies && new ListTallies(request, this.#options.store.actors),
       thread,
       requestId: frame.id,
       softDeadlineMs: nowMs + leftMs / 4,
@@ -246,21 +248,23 @@ export class Lists {
   /** Responds, or continues in a later iteration if the response has space left. */
   #respondOrContinue(wanted: ListCommand, scan: ListScan, { index, end, isFinal }: ListStop): void {
     const { records: chosen, bytes } = scan.selection
-    const { partitions, found } = wanted
+    const { partitions, found, tallies } = wanted
     const entries = this.#entriesOf(chosen, wanted)
     const visits = found.visits + scan.visits
     const covered = found.partitions + index
     // Writes may change keys before the next iteration. The response of a sole replica must be a
     // snapshot, so it may continue only if it has found nothing but dead keys. A response that the
-    // coordinator merges with those of other replicas may always continue.
+    // coordinator merges with those of other replicas may always continue, and so may tallies.
     const isSkipping = wanted.skipped > 0
-    const mayContinue = wanted.isMerged || (isSkipping && chosen.length === 0)
-    const isLate = isSkipping && this.#options.monotonicMs() >= wanted.softDeadlineMs
+    const mayContinue = wanted.isMerged || tallies !== undefined || (isSkipping && chosen.length === 0)
+    // Tallies that end within a partition differ from those of other replicas, so they try to finish it.
+    const visitsAllowed = (tallies !== undefined && end !== undefined ? 2 : 1) * visitsPerResponseMax
+    const isLate = (isSkipping || tallies !== undefined) && this.#options.monotonicMs() >= wanted.softDeadlineMs
     // Fetched blocks hold a little less than their size. The rest is not worth another fetch.
     const isFilled = bytes >= (7 / 8) * wanted.bytesMax
-    if (isFinal || !mayContinue || isLate || isFilled || visits >= visitsPerResponseMax) {
+    if (isFinal || !mayContinue || isLate || isFilled || visits >= visitsAllowed) {
       this.#pendingCount--
-      const parts = [...found.entries, entries]
+      const parts = tallies === undefined ? [...found.entries, entries] : [tallies.entries]
       return this.#respondWithEntries(wanted, parts, end === undefined ? covered : covered + 1, end)
     }
     this.#queue.push({

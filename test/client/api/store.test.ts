@@ -7,6 +7,7 @@ import { connect } from '../../../src/client/connect.ts'
 import { open } from '../../../src/index.ts'
 import { succeed, sunwise } from '../../cli/run-command.ts'
 import { conditionsSuite } from '../../conformance/conditions-suite.ts'
+import { countSuite } from '../../conformance/count-suite.ts'
 import { idempotencySuite } from '../../conformance/idempotency-suite.ts'
 import { longIntegersSuite } from '../../conformance/long-integers-suite.ts'
 import { manyKeysSuite } from '../../conformance/many-keys-suite.ts'
@@ -69,6 +70,8 @@ typedSuite('open()', () => embedded)
 typedSuite('connect()', () => client)
 manyKeysSuite('open()', () => embedded)
 manyKeysSuite('connect()', () => client)
+countSuite('open()', async () => embedded)
+countSuite('connect()', async () => client)
 
 test('Transaction functions of four clients that read a key separately lose no change (slow)', async () => {
   const clients = Array.from({ length: 4 }, connected)

@@ -37,7 +37,17 @@ function take(responses: ReplicaPage[], options: Partial<OpenPage> = {}) {
   }
   const page: OpenPage = {
     scope: { bucketId: 1, prefix: noBytes, values: false },
-    ...{ limit: 10, valuesOf: undefined, wholePartitions: false, withDeleted: false, wantsAllValues: false },
+    ...{
+      limit: 10,
+      valuesOf: undefined,
+      wholePartitions: false,
+      withDeleted: false,
+      counts: false,
+      agreed: undefined,
+      hasReservedKeys: false,
+      count: 0,
+      wantsAllValues: false,
+    },
     ...{ partition: 0, after: undefined, keys: [], found: [], bytes: 0, dead: 0, deadWanted: 0, receipt: undefined },
     hasOneReplicaSet: true,
     ...options,

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { ByteWriter } from '../../../src/base/bytes.ts'
 import { Limits } from '../../../src/config.ts'
 import { ResponseFrame } from '../../../src/engine/frames/response-frame.ts'
 import {
@@ -9,6 +10,7 @@ import {
   isWithinLimits,
   type ReplicaListRequest,
 } from '../../../src/engine/shard/list-codec.ts'
+import { readTallies, writeTally } from '../../../src/engine/shard/tally-codec.ts'
 import { hex, toHex } from '../../support/bytes.ts'
 import { pageResultOf } from '../../support/pages.ts'
 
@@ -33,6 +35,21 @@ test('A list and its page have a fixed encoding', () => {
   const keys = '01000000 ab 01000000 b1 02000000 b200'
   assert.equal(toHex(entry.body), hex('17 0200 0300 0401 0a000000 5500000000000000', keys))
   assert.equal(toHex(pageResultOf(page).body), hex('0200 0100 01020384 09000000 cc e1e2'))
+})
+
+test('A request for tallies and a tally have a fixed encoding', () => {
+  const flagsOf = (tallies: ReplicaListRequest['tallies']): number => encodeList({ ...plain, tallies }).body[0]!
+  assert.deepEqual([flagsOf('all'), flagsOf('withoutReserved')], [0x21, 0x61])
+  const writer = new ByteWriter()
+  const tally = { keys: 3, low: -2, high: 0x0403_0201, withSiblings: 1 }
+  writeTally(writer, 0x104, tally)
+  assert.equal(toHex(writer.written), hex('0200 10000000 0401 03000000 feffffff 01020304 01000000'))
+  writeTally(writer, 0x104, tally)
+  assert.deepEqual(
+    { ...readTallies(writer.written)!.get(0x104) },
+    { keys: 6, low: -4, high: 0x0806_0402, withSiblings: 2 },
+  )
+  assert.equal(readTallies(writer.written.subarray(0, -1)), undefined)
 })
 
 test('decodeList() reverses the encoding, and refuses other lengths and another first partition', () => {

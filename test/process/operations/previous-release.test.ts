@@ -74,6 +74,15 @@ test('The previous release upgrades to this build and back, and then raises its 
       )
     }
   }
+  /** A node of this build counts beside the others, which refuse to. */
+  const checkCounts = async (): Promise<void> => {
+    for (const node of nodes) {
+      await using own = connect({ endpoints: [urlOf(node)], ...patient })
+      const counted = Promise.all(buckets.map((name) => own.bucket(name).count({ prefix: 'saved' })))
+      if (node.server!.stderr.includes(`Sunwise ${build} serves`)) assert.deepEqual(await counted, [1, 1, 1])
+      else await assert.rejects(counted, /sunwise cluster upgrade/)
+    }
+  }
   const checkStatus = async (version = clusterVersion): Promise<void> => {
     await load.advance()
     for (const { name, server } of nodes) {
@@ -90,6 +99,7 @@ test('The previous release upgrades to this build and back, and then raises its 
       )
     }
     await checkRedis(version)
+    await checkCounts()
   }
   const checkBackup = async (writer: string, endpoint: string, reader: string): Promise<void> => {
     const backups = temporaryPath()

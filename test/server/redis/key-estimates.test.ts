@@ -32,11 +32,11 @@ test('KeyEstimates: connections share a request, and need not wait for one that 
   assert.deepEqual([await estimates.soon(), requests.length], [buckets, 2])
 })
 
-test('DBSIZE stops listing at its limit, and returns the estimate unless it has seen more', async () => {
+test('DBSIZE stops counting at its limit, and returns the estimate unless it has seen more', async () => {
   const pageKeys = RedisLimits.countedKeysMax / 4
   const cursor = new Uint8Array(16)
   const countWith = (pages: number, estimate: number): Promise<number> => {
-    const list = async () => ({ keys: { length: pageKeys }, cursor: --pages > 0 ? cursor : undefined })
+    const list = async () => ({ keys: [], count: pageKeys, cursor: --pages > 0 ? cursor : undefined })
     const services = { list, buckets: { find: (name: string) => ({ name }), redisBucket: 'strong' } }
     const server = { services, keyEstimates: { current: async () => statusWith(estimate).buckets } }
     const client = { server, database: 0, signal: {}, caller: Caller.anonymous, recorded: {} }

@@ -1,6 +1,6 @@
 /**
  * Clients that repeatedly list the keys of a bucket in pages, each page from another node. The
- * results go into the history. With the option `scans`, they scan instead.
+ * results go into the history. With the options `scans` or `counts`, they scan or count instead.
  */
 
 import assert from 'node:assert/strict'
@@ -18,12 +18,17 @@ import type { ClusterSim } from './cluster-sim.ts'
 import { graceMs } from './workload.ts'
 
 type Shown = Map<string, Observation['shown']>
-type PageReceipt = { readonly site: string | undefined; readonly isDegraded: boolean }
+type PageReceipt = {
+  readonly site: string | undefined
+  readonly isDegraded: boolean
+  readonly count?: number | undefined
+}
 type ListRequest = {
   readonly bucket: Pick<TopologyBucket, 'id'>
   readonly prefix: string
   readonly values: boolean
   readonly limitMax: number
+  readonly counts?: boolean | undefined
 }
 
 const pauseMsMax = 250
@@ -62,10 +67,16 @@ export class Listers {
     const { buckets } = topology
     const bucket = buckets.length === 1 || random.chance(2, 3) ? buckets[0]! : random.pick(buckets)
     const prefix = random.pick(['', '', '{tag1}', '{tag2}key1', '{tag'])
-    const request = { bucket, prefix, values: random.chance(3, 4), limitMax: random.pick([1, 3, 10, 100]) }
+    const { scans, counts } = this.#sim.options
+    const request = {
+      bucket,
+      prefix,
+      values: random.chance(3, 4) && !counts,
+      limitMax: random.pick([1, 3, 10, 100]),
+      counts,
+    }
     const beganMs = events.nowMs
     this.underWay++
-    const { scans } = this.#sim.options
     const r = scans ?? bucket.r
     const readAll = scans === undefined ? this.#listAll : this.#scanAll
     readAll.call(this, random, request, (shown, receipts) => {
@@ -78,10 +89,12 @@ export class Listers {
         const site = r === 'all' ? undefined : sites.size === 1 ? receipts[0]!.site : 'several'
         const acks = receipts.some(({ isDegraded }) => isDegraded) ? 1 : acksAt(r, space)
         const observation = { space, beganMs, endedMs: events.nowMs, acks, site, isRead: false }
-        for (const key of this.#sim.keysOf(bucket)) {
-          if (key.startsWith(prefix))
+        const keys = this.#sim.keysOf(bucket).filter((key) => key.startsWith(prefix))
+        const count = receipts.reduce((sum, { count = 0 }) => sum + count, 0)
+        if (counts) history.counts.push({ ...observation, keys: keys.map((key) => space.prefix + key), count })
+        else
+          for (const key of keys)
             history.observations.push({ ...observation, key: space.prefix + key, shown: shown.get(key) ?? [] })
-        }
       }
       const pauseMs = this.#sim.isHealed ? quietPauseMsMax : pauseMsMax
       events.after(random.fraction() * pauseMs, () => this.#listAgain(random))
@@ -91,7 +104,7 @@ export class Listers {
   /** Lists all keys with a prefix, each page from another node. Passes undefined if too many pages failed. */
   #listAll(
     random: SeededRandom,
-    { bucket, prefix, values, limitMax }: ListRequest,
+    { bucket, prefix, values, limitMax, counts }: ListRequest,
     done: (shown: Shown | undefined, receipts: readonly PageReceipt[]) => void,
   ): void {
     const { events, sites } = this.#sim
@@ -121,14 +134,18 @@ export class Listers {
           if (!text.startsWith(prefix)) throw new HistoryViolation(`list: ${text} with prefix ${prefix}`)
           shown.set(text, read === undefined ? 'present' : this.#sim.valuesOf(read))
         }
-        receipts.push({ site: sites.countedAt(at!, site), isDegraded: response.receipt?.degraded === true })
+        receipts.push({
+          site: sites.countedAt(at!, site),
+          isDegraded: response.receipt?.degraded === true,
+          count: response.count,
+        })
         if (response.cursor === undefined) done(shown, receipts)
         else page(response.cursor)
       }
       events.after(timeoutMs + graceMs, () => responded(undefined, undefined))
       const least = Math.ceil(this.#sim.keys.length / pagesMax)
       const limit = random.between(least, Math.max(least, limitMax))
-      const options = { prefix: encoder.encode(prefix), limit, values, cursor, timeoutMs }
+      const options = { prefix: encoder.encode(prefix), limit, values, counts, cursor, timeoutMs }
       at?.act((node) => {
         const present = node.bucket(bucket.id)
         if (present !== undefined) node.router.list(present, options, responded)

@@ -91,6 +91,8 @@ export type ClusterSimOptions = {
   readonly features?: readonly Feature[]
   /** Number of clients that repeatedly list all keys, each page from another node. Default: none. */
   readonly listers?: number
+  /** The listers count the keys instead. */
+  readonly counts?: boolean
   /** The listers scan at this level, as backups do. */
   readonly scans?: 'quorum' | 'all'
   /** Number of clients that watch a key or a prefix of the default bucket. Default: none. */

@@ -58,6 +58,11 @@ export function isRevivable(u8: Uint8Array, start: number): boolean {
   return (u8[start + 1]! & Flag.isRevivable) !== 0
 }
 
+/** Whether the state at `start` has no value. */
+export function isEmptyAt(u8: Uint8Array, start: number): boolean {
+  return (u8[start + 1]! & Flag.isEmpty) !== 0
+}
+
 /** Returns pooled memory. */
 export const encodeState = (state: MergingState, hasValue: boolean): Uint8Array =>
   pooledCopyOf(encodeBorrowed(state, hasValue))
@@ -236,7 +241,7 @@ export function stateOf({ versions }: Siblings, nowMs: number, neededFields = 0)
 
 /** Whether a version is what a delete leaves in a merging bucket. It looks like a value that has expired. */
 export const isEmptyState = ({ contentType, value }: Version): boolean =>
-  contentType === mergingContentType && (value[1]! & Flag.isEmpty) !== 0
+  contentType === mergingContentType && isEmptyAt(value, 0)
 
 /** Whether the recent writes of a version exceed `BucketLimits.hedgedWritesBytesMax`. */
 export const hasTooManyWrites = ({ value }: Version): boolean => (value[1]! & Flag.hasTooManyWrites) !== 0

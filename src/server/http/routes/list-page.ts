@@ -1,6 +1,7 @@
 /**
  * Requests one page of a list within the thread's memory budget, and encodes it as JSON. The fast
- * path (key-routes.ts) and fastify's routes (list-route.ts, clear-route.ts) share this code.
+ * path (key-routes.ts) and fastify's routes (list-route.ts, count-route.ts, clear-route.ts) share
+ * this code.
  */
 
 import { Limits } from '../../../config.ts'
@@ -58,7 +59,8 @@ function sizeOf({ keys }: ListPage): number {
  * because they are copied once. With values even one key can fill a page, because it may have
  * siblings.
  */
-function pageBytesMax({ limit, values }: ListRequestOptions): number {
+function pageBytesMax({ limit, values, counts }: ListRequestOptions): number {
+  if (counts === true) return 0
   const { listResponseBytesMax, keyBytesMax } = Limits
   return values
     ? limit * readObjectBytes + 2 * listResponseBytesMax

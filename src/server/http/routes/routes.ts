@@ -7,6 +7,7 @@ import { bucketRoutes } from './bucket-routes.ts'
 import { clearRoute } from './clear-route.ts'
 import { clusterRoutes } from './cluster-routes.ts'
 import { consoleRoutes } from './console-routes.ts'
+import { countRoute } from './count-route.ts'
 import { listRoute } from './list-route.ts'
 import { nodeRoutes } from './node-routes.ts'
 import { changedRowsRoute, scanRoute } from './scan-route.ts'
@@ -37,6 +38,7 @@ const routesByTag: Readonly<Record<string, readonly Route[]>> = {
   keys: [
     ...valueRoutes,
     listRoute,
+    countRoute,
     scanRoute,
     changedRowsRoute,
     watchRoute,

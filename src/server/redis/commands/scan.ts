@@ -38,6 +38,7 @@ const pageKeys = 1000
 type Page = {
   readonly bucket: ResolvedBucket
   readonly keys: readonly ListResponseKey[]
+  readonly count: number | undefined
   readonly next: CursorPosition | undefined
 }
 
@@ -57,7 +58,7 @@ export async function* pagesOf(
     checkStillAllowed(client, role, database)
     recorded.skippedKeys += page.skippedKeys ?? 0
     const next = page.cursor && positionIn(page.cursor)
-    yield { bucket, keys: page.keys, next }
+    yield { bucket, keys: page.keys, count: page.count, next }
     if (next === undefined) return
     // The first limit may be a client's small COUNT. A caller that needs more pages gets larger
     // ones, or finishing a partition could take very many requests.
@@ -66,15 +67,14 @@ export async function* pagesOf(
 }
 
 /**
- * Counts the keys of the selected database by listing them. Tools poll DBSIZE, and would keep the
- * cluster listing a large database. So beyond `RedisLimits.countedKeysMax` keys, it returns an
- * estimate.
+ * Counts the keys of the selected database. Tools poll DBSIZE, and would keep the cluster reading a
+ * large database. So beyond `RedisLimits.countedKeysMax` keys, it returns an estimate.
  */
 export async function countKeys(client: RedisClient): Promise<number> {
   let count = 0
-  const pages = pagesOf(client, client.database, 'read', { limit: pageKeys, values: false })
-  for await (const { bucket, keys, next } of pages) {
-    count += keys.length
+  const options = { limit: RedisLimits.countedKeysMax + 1, values: false, counts: true }
+  for await (const { bucket, count: counted, next } of pagesOf(client, client.database, 'read', options)) {
+    count += counted!
     if (count <= RedisLimits.countedKeysMax || next === undefined) continue
     const sizes = await client.server.keyEstimates.current()
     // The estimate lags, and may be below the number of keys that were just counted.

@@ -36,7 +36,7 @@ const lowestRoles: Readonly<Record<Exclude<Role, 'admin'> | 'public', string>> =
   public: 'getLiveness getReadiness getQuorumReadiness getConsole getConsoleScript getConsoleStyles getConsoleIcon',
   monitor: `getMetrics getVersion getLimits getOpenApi listBuckets getBucket putBucket listTokens getMe
     backUpBuckets createSession getCluster getRing getStatus getLoad`,
-  read: 'getKey headKey listKeys scanRows scanChangedRows watchKeys batch transaction explainKey',
+  read: 'getKey headKey listKeys countKeys scanRows scanChangedRows watchKeys batch transaction explainKey',
   write: 'putKey changeKey editKey deleteKey clearKeys',
 }
 const lowestRoleOf = ({ operationId }: Route): string =>

@@ -116,6 +116,9 @@ export type Observation = Viewpoint & {
   readonly replicas?: string
 }
 
+/** A count of some keys. Each must be counted if it surely has a value, and must not if it surely has none. */
+export type Count = Omit<Observation, 'key' | 'shown'> & { readonly keys: readonly string[]; readonly count: number }
+
 export class HistoryViolation extends Error {
   override name = 'HistoryViolation'
 }
@@ -134,6 +137,7 @@ export class History {
   /** Ordered by id, from 1. */
   readonly writes: WriteRecord[] = []
   readonly observations: Observation[] = []
+  readonly counts: Count[] = []
 
   /** Adds a write with an unknown outcome. Its id is its value. */
   begin(write: Pick<WriteRecord, 'space' | 'key' | 'kind' | 'context' | 'ttlMs' | 'beganMs'>): WriteRecord {
@@ -170,6 +174,20 @@ export class History {
       for (const observation of observations) checker.verify(observation, 'during')
       for (const observation of before.get(key) ?? []) checker.verify(observation, 'early')
       for (const observation of after.get(key) ?? []) checker.verify(observation, 'final')
+    }
+    for (const { keys, count, ...viewpoint } of this.counts) {
+      const mayShow = (key: string, shown: Observation['shown']): boolean =>
+        new KeyChecker(writes.get(key) ?? [], during.get(key) ?? [], isStrict, clocks).allows({
+          ...viewpoint,
+          key,
+          shown,
+        })
+      const least = keys.filter((key) => !mayShow(key, [])).length
+      const most = keys.filter((key) => mayShow(key, 'present')).length
+      if (count < least || count > most)
+        throw new HistoryViolation(
+          `count: ${count} at ${ms(viewpoint.beganMs)}, but ${least} to ${most} keys had a value`,
+        )
     }
   }
 }
@@ -260,6 +278,17 @@ class KeyChecker {
       const sightings = followsReads ? this.#sightings.get(write.id) : undefined
       const read = sightings?.find((each) => repairsFor(each, observation))
       if (read !== undefined) fail(kind, `${describe(write)} is missing, which a read showed at ${ms(read.beganMs)}`)
+    }
+  }
+
+  /** Whether a client could have made an observation during the run. */
+  allows(observation: Observation): boolean {
+    try {
+      this.verify(observation, 'during')
+      return true
+    } catch (error) {
+      if (error instanceof HistoryViolation) return false
+      throw error
     }
   }
 

@@ -1,0 +1,81 @@
+/**
+ * Sums up the records of a list into tallies (tally-codec.ts), over all iterations of its shard.
+ *
+ * The coordinator can compare the tallies of two replicas only if they end at the same key. So a
+ * response ends with the partition in which it reaches its limit of records. It splits only a
+ * partition that has that many records by itself, and then exactly at the limit. Replicas with the
+ * same records thus agree, whichever other partitions they were asked for.
+ */
+import { ByteWriter } from '../../base/bytes.ts'
+import type { ActorTable } from '../../model/versions/version-set.ts'
+import { isClientValue, isLiveRecord, versionCountAt } from '../storage/record.ts'
+import { LeafEntry } from '../storage/tables/format/leaf-entry.ts'
+import type { KeyPage, ListedRecord } from './key-page.ts'
+import type { ReplicaListRequest } from './list-codec.ts'
+import { isEmptyRecord } from './revivable-record.ts'
+import { PartitionTally, writeTally } from './tally-codec.ts'
+
+/** A pass checks about this many keys in the time in which a key order finds one. */
+const passKeysPerMatch = 4
+/** Passes may check this many other keys, before a list concludes that few keys have its prefix. */
+const sampleKeys = 256
+
+const entry = new LeafEntry()
+
+export class ListTallies {
+  readonly #request: ReplicaListRequest
+  readonly #actors: ActorTable
+  readonly #entries = new ByteWriter()
+  #records = 0
+  /** The partition that was added last, and the number of its records. */
+  #partition = -1
+  #partitionRecords = 0
+  /** What passes have saved so far, in keys checked. */
+  #passCredit = sampleKeys
+
+  constructor(request: ReplicaListRequest, actors: ActorTable) {
+    this.#request = request
+    this.#actors = actors
+  }
+
+  get entries(): Uint8Array {
+    return this.#entries.written
+  }
+
+  /** Whether so many keys match that a pass beats a key order. One partition alone gives no sample. */
+  get isPassWorthwhile(): boolean {
+    return this.#request.partitions.length > 1 && this.#passCredit > 0
+  }
+
+  recordPass({ records, skipped, visits }: KeyPage): void {
+    this.#passCredit += passKeysPerMatch * (records.length + skipped) - visits
+  }
+
+  /** Returns how many more records of a partition the response takes. */
+  capacity(partition: number): number {
+    const { limit } = this.#request
+    if (partition === this.#partition) return limit - this.#partitionRecords
+    return this.#records < limit ? limit : 0
+  }
+
+  /** Adds records of a partition, in any order. */
+  add(partition: number, records: readonly ListedRecord[]): void {
+    if (records.length === 0) return
+    if (partition !== this.#partition) this.#partitionRecords = 0
+    this.#partition = partition
+    this.#partitionRecords += records.length
+    this.#records += records.length
+    const { liveAtMs = 0, sole, tallies } = this.#request
+    const tally = new PartitionTally()
+    for (const { u8, i32, at } of records) {
+      if (tallies === 'withoutReserved' && !isClientValue(u8, at)) continue
+      if (versionCountAt(u8, at) > 1) tally.withSiblings++
+      if (isLiveRecord(u8, i32, at, liveAtMs) && !isEmptyRecord(u8, i32, at)) tally.keys++
+      if (sole !== undefined) continue
+      entry.setRecord(u8, i32, at, this.#actors).computeHash()
+      tally.low = (tally.low + entry.low) | 0
+      tally.high = (tally.high + entry.high) | 0
+    }
+    writeTally(this.#entries, partition, tally)
+  }
+}
