@@ -161,6 +161,15 @@ export const bugs: readonly Bug[] = [
       find: 'pages.every((page) => isSame(page, tally, end))',
       replace: 'isSame(pages[0]!, tally, end)',
     },
+    test: countsTest('available replicas send keys only where they differ'),
+  },
+  {
+    name: 'counts no key of a partition whose tallies differ',
+    patch: {
+      file: 'src/cluster/coordinator/agreed-counts.ts',
+      find: 'this.#listsThrough = { partition, end: reachOf(pages, compareKeys) }',
+      replace: 'this.#counts.set(partition, { keys: 0, end: reachOf(pages, compareKeys) })',
+    },
     test: countsTest('under all faults, a count has the acknowledged keys and no deleted ones'),
   },
   {
