@@ -351,7 +351,7 @@ export const ThreadLimits = {
   /** Largest message between threads: the largest record of a 128 MiB segment, plus headers. A larger one is a bug. */
   ringMessageBytesMax: 100 * MiB,
   /** Memory of the watchers of one thread. cluster/watch/watchers.ts says what happens at the limit. */
-  watchBytesMax: 128 * MiB,
+  watchBytesMax: 160 * MiB,
   /** Changed keys that wait for a slow watcher. Beyond that it gets a reset. */
   watchChangedKeysMax: 10_000,
   /** A watch over HTTP sends a comment after this much silence. */

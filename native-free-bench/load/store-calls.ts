@@ -52,6 +52,20 @@ function listCall(name: string, keysOf: () => [prefix: string, keys: string[]], 
   }
 }
 
+/** Starts a watch, and ends it once it has the present values. The peers only read those. */
+function watchCall(keysOf: () => string[]): StoreCallKind {
+  const rangeOf = (keys: string[]): [string, string[]] => [keys[0]!.slice(0, -4), keys]
+  return {
+    ...listCall('start of a watch on the last 20 in a tag', () => rangeOf(keysOf()), true),
+    call: async (store) => {
+      const [prefix, keys] = rangeOf(keysOf())
+      const stop = new AbortController()
+      const events = store.watch({ prefix, gte: keys[0]!, signal: stop.signal, onReady: () => stop.abort() })
+      assert.equal(await count(events), keys.length)
+    },
+  }
+}
+
 export function storeCalls(sizes: CallSizes): StoreCallKind[] {
   const key = (): string => userKey(pick(sizes.keys))
   const manyKeys = (): string[] => Array.from({ length: 50 }, key)
@@ -151,6 +165,7 @@ export function storeCalls(sizes: CallSizes): StoreCallKind[] {
       const keys = group(10, userKey)
       return [keys[0]!.slice(0, -1), keys]
     }),
+    watchCall(() => group(100, feedKey).slice(-20)),
     {
       name: `count of ${sizes.keys.toLocaleString('en')} by a prefix`,
       inFlight: 1,

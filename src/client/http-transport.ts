@@ -238,8 +238,8 @@ export class HttpTransport implements Transport {
   }
 
   async *#events(request: WatchRequest): AsyncGenerator<StreamEvent> {
-    const { key, isPrefix, values, signal } = request
-    const query = queryOf('watch', { values, ...(isPrefix ? { prefix: key.length > 0 ? key : undefined } : { key }) })
+    const { prefix, signal } = request
+    const query = queryOf('watch', { ...request, prefix: prefix?.length ? prefix : undefined })
     const { stream } = await this.#call({
       method: 'GET',
       path: `/v1/watch/${bucketSegment(this.#name)}?${query}`,

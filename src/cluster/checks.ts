@@ -9,6 +9,7 @@ import { SunwiseError } from '../base/errors.ts'
 import { plainETag } from '../base/etag.ts'
 import { Limits } from '../config.ts'
 import type {
+  BoundOptions,
   ETag,
   ListRequestOptions,
   QuorumLevel,
@@ -67,7 +68,7 @@ export function checkList(bucket: ResolvedBucket, options: ListRequestOptions): 
 }
 
 /** Returns whether a list relies on the order of its keys. */
-export const isRangeList = (options: ListRequestOptions): boolean =>
+export const isRangeList = (options: BoundOptions & Pick<ListRequestOptions, 'reverse'>): boolean =>
   options.reverse === true || boundNames.some((name) => options[name] !== undefined)
 
 function checkRange(options: ListRequestOptions): SunwiseError | undefined {

@@ -12,6 +12,8 @@ export type Found = {
   /** Size of its live values. */
   readonly valueBytes: number
   readonly receipt: Receipt
+  /** Whether each replica of the receipt has exactly this record. */
+  readonly isAgreed: boolean
 }
 
 export type FoundPage = Omit<ListPage, 'keys'> & {

@@ -35,9 +35,9 @@ export class ListedRecords {
   }
 
   /**
-   * Loads the join of a key's records, and returns it as a portable record. Returns `lacksValue` if
-   * only replicas that sent no values have one of its versions. The list must then request the
-   * values from all replicas.
+   * Loads the join of a key's records, and returns it as a portable record. That is the first of
+   * `sets` exactly if all are the same. Returns `lacksValue` if only replicas that sent no values
+   * have one of its versions. The list must then request the values from all replicas.
    */
   loadJoin({ sets, valueless }: MergedKey): ListedSet | 'lacksValue' | SunwiseError {
     const first = sets[0]

@@ -16,11 +16,11 @@ import { Router } from '../buckets/router.ts'
 import { ChosenRecords } from '../buckets/strong/chosen-records.ts'
 import { PromisedTerms } from '../buckets/strong/promised-terms.ts'
 import { leaderOf } from '../buckets/strong/term.ts'
+import { VerifiedList } from '../buckets/verified-list.ts'
 import { BulkLoads } from '../cluster/bulk/bulk-loads.ts'
 import { type Confirm, ConfirmCall } from '../cluster/bulk/confirm.ts'
 import { ClusterPeers } from '../cluster/cluster-peers.ts'
 import { firstVersionWith } from '../cluster/cluster-version.ts'
-import { QuorumList } from '../cluster/coordinator/quorum-list.ts'
 import { DataChannel } from '../cluster/data-channel.ts'
 import { Forgetter } from '../cluster/healing/forgetter.ts'
 import { Healer } from '../cluster/healing/healer.ts'
@@ -81,7 +81,7 @@ export class ClusterMember {
   readonly reports: Reports
   readonly #options: ClusterMemberOptions
   readonly #changeGuard: ChangeGuard
-  readonly #lists: QuorumList
+  readonly #lists: VerifiedList
   readonly #bulkLoads: BulkLoads
   readonly #chosenRecords: ChosenRecords
   readonly #resyncList: ResyncList
@@ -234,7 +234,17 @@ export class ClusterMember {
     })
     const { replicaWaits } = this.coordinator.parts
     const hasTallies = (): boolean => options.version.active >= firstVersionWith.tallies
-    this.#lists = new QuorumList({ self, clock, replicaMap, replicas, clusterKey, replicaWaits, hasTallies })
+    this.#lists = new VerifiedList({
+      self,
+      clock,
+      replicaMap,
+      replicaPlans,
+      replicas,
+      clusterKey,
+      replicaWaits,
+      hasTallies,
+      chosenRecords: this.#chosenRecords,
+    })
     this.inspector = new KeyInspector({ clock, replicaMap, replicas, actors: this.coordinator.parts.actors })
     this.confirm = (request, done) => {
       const parts = { self, clock, replicaMap: replicaMap(), replicas, congestion, tracker: this.repair.tracker }

@@ -39,7 +39,7 @@ const ofExpiry = {
   operations: ['put', 'touch', 'increment', 'edit'],
 } as const
 const ofIncrement = { type: 'counter', ...callsAndRoutes('increment'), operations: ['increment'] } as const
-const ofRange = { type: 'key', ...callsAndRoutes('list', 'count', 'clear') } as const
+const ofRange = { type: 'key', ...callsAndRoutes('list', 'count', 'clear', 'watch') } as const
 // These are query parameters and not headers, because they change with every write. The server's
 // fast path must parse a connection's headers again whenever they change.
 const ofIdentity = { type: 'identity', routes: [...writes, 'transaction'], operations: writes } as const

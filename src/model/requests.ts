@@ -291,19 +291,23 @@ export type TransactionResponse = {
   readonly receipt: Receipt
 }
 
-export type ListRequestOptions = {
-  /** How many replicas of each partition are queried. Undefined: the bucket's `r`. */
-  readonly r?: QuorumLevel | undefined
-  readonly prefix?: Uint8Array | undefined
-  /** Whole keys that bound the list. They and `reverse` need a prefix with a tag. */
+/** Whole keys that bound a list or a watch. They need a prefix with a tag. */
+export type BoundOptions = {
   readonly gt?: Uint8Array | undefined
   readonly gte?: Uint8Array | undefined
   readonly lt?: Uint8Array | undefined
   readonly lte?: Uint8Array | undefined
+}
+
+export type ListRequestOptions = BoundOptions & {
+  /** How many replicas of each partition are queried. Undefined: the bucket's `r`. */
+  readonly r?: QuorumLevel | undefined
+  readonly prefix?: Uint8Array | undefined
+  /** Needs a prefix with a tag. */
   readonly reverse?: boolean | undefined
   /**
-   * The cursor of an earlier page. The list fails with BAD_CURSOR if `values` or any option above
-   * except `r` has changed since.
+   * The cursor of an earlier page. The list fails with BAD_CURSOR if `values`, a bound or any
+   * option above except `r` has changed since.
    */
   readonly cursor?: Uint8Array | undefined
   /**
@@ -330,7 +334,12 @@ export type ListRequestOptions = {
    * expired since the list.
    */
   readonly borrows?: boolean | undefined
-  /** Also lists the deleted keys of which a replica has a record. Only without `values`. */
+  /**
+   * The page has only the values that a read could have returned, and names the keys that it cannot
+   * vouch for as `unverified`. Only with `values`, and without `borrows`.
+   */
+  readonly verifies?: boolean | undefined
+  /** Also lists the deleted keys of which a replica has a record. A page with `values` drops them again. */
   readonly withDeleted?: boolean | undefined
   /** The page has only the `count` of its keys, which may exceed `limit`. Only without `values`. */
   readonly counts?: boolean | undefined
@@ -358,6 +367,8 @@ export type ListPage = {
    * Undefined outside of a cluster, or if no partition was read.
    */
   readonly receipt?: Receipt | undefined
+  /** See `ListRequestOptions.verifies`. A node outside a cluster has no such keys. */
+  readonly unverified?: readonly Uint8Array[] | undefined
   /** About how many deleted or expired keys the page has passed. */
   readonly skippedKeys?: number | undefined
 }

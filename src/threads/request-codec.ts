@@ -99,9 +99,9 @@ function writeText(text: string): void {
 }
 
 function writeObject(given: Record<string, unknown>): void {
-  // The response to a read signs its context in a getter, which the loop would not see.
-  const object =
-    'context' in given && !Object.hasOwn(given, 'context') ? { ...given, context: given['context'] } : given
+  // The response to a read computes its context and its ETag in getters, which the loop would not see.
+  const isLazy = 'context' in given && !Object.hasOwn(given, 'context')
+  const object: typeof given = isLazy ? { ...given, etag: given['etag'], context: given['context'] } : given
   writer.u8(Tag.object)
   for (const name in object) {
     const value = object[name]

@@ -11,6 +11,15 @@ const subscriberTest = (name: string) => ({
 const watchersTest = (name: string) => ({ file: 'test/cluster/watch/watchers.test.ts', name: `Watchers${name}` })
 const lossy = subscriberTest('every change is followed by its notification or by a reset, whatever the links lose')
 const converge = watchersTest(' converge, and never go back, through slow reads, pauses, failures, expiry and resets')
+const inVerifiedList = patchOf('buckets/verified-list.ts')
+const verifiedListTest = (name: string) => ({
+  file: 'test/sim/cluster/requests/verified-list.test.ts',
+  name: `Verified lists: ${name}`,
+})
+const underFaults = {
+  file: 'test/sim/cluster/requests/watch-sim.test.ts',
+  name: 'Watchers show what a list shows once the faults have ended',
+}
 
 export const bugs: readonly Bug[] = [
   {
@@ -31,9 +40,26 @@ export const bugs: readonly Bug[] = [
   {
     name: 'subscribes only at its own node',
     patch: patchOf('cluster/watch/member-notifications.ts')('[...new Set(groups.flat(2))]', '[this.#options.self]'),
-    test: {
-      file: 'test/sim/cluster/requests/watch-sim.test.ts',
-      name: 'Watchers show what a list shows once the faults have ended',
-    },
+    test: underFaults,
+  },
+  {
+    name: 'reports changes outside the bounds of a watcher',
+    patch: inWatcher('key < this.range.from || key >= this.range.to', 'false'),
+    test: underFaults,
+  },
+  {
+    name: 'reports a listed value after the newer one of a read',
+    patch: patchOf('cluster/watch/listing.ts')('isHeld && !overtaken.has(entry.key)', 'isHeld'),
+    test: watchersTest(': a listed value does not follow the newer one of a read'),
+  },
+  {
+    name: 'reports a listed value that only one replica has',
+    patch: inVerifiedList('found.isAgreed && ', ''),
+    test: verifiedListTest('a write or a delete that only one replica has needs a read'),
+  },
+  {
+    name: 'reports a listed strong value that is not chosen',
+    patch: inVerifiedList('return isChosen && ', 'return '),
+    test: verifiedListTest('a strong record that a majority has needs a read while it may have a rival'),
   },
 ]

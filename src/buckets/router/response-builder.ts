@@ -243,7 +243,7 @@ export class ResponseBuilder {
   }
 
   ofPage(bucket: ResolvedBucket, page: FoundPage, ofReads: RecordFormat): ListPage {
-    const { count, cursor, receipt, skippedKeys } = page
+    const { count, cursor, receipt, skippedKeys, unverified } = page
     const isMember = this.#options.member !== undefined
     // A list repairs nothing, so its receipts have no number of repaired replicas.
     const format = ofReads.use === ReceiptUse.read ? { ...ofReads, use: ReceiptUse.write } : ofReads
@@ -259,7 +259,14 @@ export class ResponseBuilder {
     }
     const listed = listedKeys(page, readFound)
     // Outside a cluster there are no nodes to name, so a page has no receipt.
-    return { keys: listed, cursor, skippedKeys, ...(isMember && { receipt }), ...(count !== undefined && { count }) }
+    return {
+      keys: listed,
+      cursor,
+      skippedKeys,
+      ...(isMember && { receipt }),
+      ...(count !== undefined && { count }),
+      ...(unverified && { unverified }),
+    }
   }
 
   /** Returns memory for a response. If it is borrowed, the next response overwrites it. */

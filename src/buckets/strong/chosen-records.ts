@@ -80,6 +80,11 @@ export class ChosenRecords {
     return proof
   }
 
+  /** Returns the present result of `proofOf` for each partition. */
+  proofsOf(bucketId: number): readonly (Dots | undefined)[] {
+    return this.#proofs.get(bucketId)?.slice() ?? []
+  }
+
   setBuckets(buckets: Iterable<Pick<ResolvedBucket, 'id' | 'consistency'>>): void {
     const strong = [...buckets].filter(({ consistency }) => consistency === 'strong')
     this.#proofs = new Map(strong.map(({ id }) => [id, this.#proofs.get(id) ?? new Array(Limits.partitions)]))

@@ -53,7 +53,7 @@ import { checkCommandSequence, checkMajority, checkReserved, checkStrongWrite, c
 import { strongCombiner } from './combiner.ts'
 import { writerOf } from './idempotency.ts'
 import { readSnapshot } from './local-snapshot.ts'
-import { staleFormat, strongPage, strongReadResponse, strongWriteResponse } from './responses.ts'
+import { linearizableFormat, staleFormat, strongPage, strongReadResponse, strongWriteResponse } from './responses.ts'
 import { resultsIn, type SentRequest } from './results.ts'
 import { LinearizableGets, StrongGet } from './strong-get.ts'
 import { WholeTransactionScan } from './whole-transaction-scan.ts'
@@ -229,13 +229,15 @@ export class StrongRequests implements BucketRequests {
   list(bucket: ResolvedBucket, options: ListRequestOptions, done: Callback<ListPage>, lists: QuorumList): void {
     const { responses } = this.#parts
     const rules = { hasReservedKeys: true }
-    const listed: Callback<FoundPage> = (error, page) => done(error, page && strongPage(responses, bucket, page))
+    const { r = bucket.r } = options
+    const format = options.verifies === true && levelCodeOf(r) !== 1 ? linearizableFormat : staleFormat
+    const listed: Callback<FoundPage> = (error, page) =>
+      done(error, page && strongPage(responses, bucket, page, format))
     if (options.localFallback === true && !lists.hasMajority(options.start?.partition ?? 0, 'strong')) {
       const degraded: Callback<FoundPage> = (error, page) =>
         listed(error, page && { ...page, receipt: page.receipt && { ...page.receipt, degraded: true } })
       return lists.list(bucket, { ...options, r: 'quorum' }, degraded, { ...rules, scope: 'site' })
     }
-    const { r = bucket.r } = options
     // A majority must be one of the replicas that may lead. The level never degrades, because the
     // list could then miss acknowledged writes.
     if (r === 'all' || levelCodeOf(r) === 1) lists.list(bucket, options, listed, rules)

@@ -79,9 +79,16 @@ export function strongWriteResponse(
 }
 
 /** Builds a page of a list, without the bucket's internal records. */
-export function strongPage(responses: ResponseBuilder, bucket: ResolvedBucket, found: FoundPage): ListPage {
-  const page = responses.ofPage(bucket, found, staleFormat)
+export function strongPage(
+  responses: ResponseBuilder,
+  bucket: ResolvedBucket,
+  found: FoundPage,
+  format: RecordFormat,
+): ListPage {
+  const page = responses.ofPage(bucket, found, format)
   const keys = page.keys.filter(({ key }) => !isReservedKey(key))
+  const unverified = page.unverified?.filter((key) => !isReservedKey(key))
   // A list reads replicas without their leader, so it may show a write that later loses.
-  return { ...page, keys, ...(page.receipt && { receipt: { ...page.receipt, linearizable: false } }) }
+  const receipt = page.receipt && { ...page.receipt, linearizable: false }
+  return { ...page, keys, ...(unverified && { unverified }), ...(receipt && { receipt }) }
 }

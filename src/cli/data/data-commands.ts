@@ -341,10 +341,13 @@ export async function listCommand(context: CommandContext, prefix?: string): Pro
 
 /** Prints `put` or `delete` and the key, until it is interrupted. With `--values`, the winning value follows. */
 export async function watchCommand(context: CommandContext, argument?: string): Promise<void> {
+  const isKey = context.options['key'] === true
+  const range = rangeOf(context, isKey ? undefined : argument)
   const key = keyOf(context, argument ?? '')
   const client = clientOf(context)
   const events: AsyncIterable<Omit<WatchEvent, 'entry'> & Partial<WatchEvent>> = client.bucket().watch({
-    ...(context.options['key'] === true ? { key } : argument !== undefined && { prefix: key }),
+    ...range,
+    ...(isKey && { key }),
     values: context.options['values'] === true,
     onDegraded: degradedWarner(context, 'read'),
   })

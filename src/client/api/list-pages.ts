@@ -8,7 +8,7 @@ import { Limits } from '../../config.ts'
 import { limitOf, nowFor, type RequestLimits } from './back-pressure/time-limit.ts'
 import { checkTimeout, degradedReporterOf, keysMaxOf } from './option-checks.ts'
 import type { ListOptions } from './store.ts'
-import { keyToOwnBytes } from './to-bytes.ts'
+import { rangeToOwnBytes } from './to-bytes.ts'
 import type { Page, PageRequest, Transport } from './transport.ts'
 
 /** Keys in the first page of a list with values, whose sizes are not known yet. */
@@ -66,9 +66,7 @@ export class ListPages {
 
   constructor(transport: Pick<Transport, 'list'>, options: ListOptions, cursor?: Page['cursor']) {
     const { r, values = true, signal } = options
-    const [prefix, gt, gte, lt, lte] = [options.prefix, options.gt, options.gte, options.lt, options.lte].map((key) =>
-      key === undefined ? undefined : keyToOwnBytes(key),
-    )
+    const { prefix, gt, gte, lt, lte } = rangeToOwnBytes(options)
     const reverse = Boolean(options.reverse)
     this.cursor = cursor
     this.#transport = transport

@@ -404,9 +404,10 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
   /** Yields the changes of keys, without their entries. */
   watch(options: WatchOptions & { readonly values: false }): AsyncGenerator<KeyEvent, void, undefined>
   /**
-   * Yields the present values of a key or a prefix, and then each change. The events converge to
-   * the current state, also through failures, but may skip states that are already replaced. Each
-   * is a read at the bucket's level. The loop ends when the signal aborts or the store closes.
+   * Yields the present values of a key, or of a prefix within the bounds of `list`, and then each
+   * change. The events converge to the current state, also through failures, but may skip states
+   * that are already replaced. Each is a read at the bucket's level. The loop ends when the signal
+   * aborts or the store closes.
    *
    * Throws BUCKET_NOT_FOUND, UNAUTHENTICATED or FORBIDDEN at once, and other errors after
    * `timeoutMs`.
@@ -779,11 +780,9 @@ export type ClearOptions = BatchOptions &
   KeyRange &
   ({ readonly prefix: Key; readonly all?: never } | { readonly all: true; readonly prefix?: never })
 
-/** The options of `watch`. A prefix or a key that is empty or undefined is refused. */
-export type WatchOptions = {
-  /** Watches the keys that begin with this. Default: all keys. */
-  readonly prefix?: Key
-  /** Watches one key, instead of a prefix. If it has no value, the first event is a delete. */
+/** The options of `watch`. A prefix, a bound or a key that is empty or undefined is refused. @interface */
+export type WatchOptions = KeyRange & {
+  /** Watches one key, instead of a prefix and its bounds. If it has no value, the first event is a delete. */
   readonly key?: Key
   /** Whether events have entries. Default: true. */
   readonly values?: boolean | undefined

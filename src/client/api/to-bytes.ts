@@ -34,6 +34,16 @@ export function keyToOwnBytes(key: string | BytesLike): Uint8Array {
   return typeof key === 'string' ? bytes : copyOf(bytes)
 }
 
+type Range<Key> = Record<'prefix' | 'gt' | 'gte' | 'lt' | 'lte', Key>
+
+/** Returns the prefix and the bounds in bytes, as `keyToOwnBytes` does. */
+export function rangeToOwnBytes(range: Partial<Range<string | BytesLike>>): Range<Uint8Array | undefined> {
+  const [prefix, gt, gte, lt, lte] = [range.prefix, range.gt, range.gte, range.lt, range.lte].map((key) =>
+    key === undefined ? undefined : keyToOwnBytes(key),
+  )
+  return { prefix, gt, gte, lt, lte }
+}
+
 /** Returns a key that stays the same when the application reuses its buffer. */
 export const ownKeyOf = (key: string | BytesLike): string | Uint8Array =>
   typeof key === 'string' ? key : keyToOwnBytes(key)

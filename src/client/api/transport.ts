@@ -86,9 +86,8 @@ export type Page = {
   readonly receipt?: Pick<Receipt, 'degraded'> | undefined
 }
 
-export type WatchRequest = {
-  readonly key: Uint8Array
-  readonly isPrefix: boolean
+export type WatchRequest = Pick<PageRequest, keyof KeyRange> & {
+  readonly key: Uint8Array | undefined
   readonly values: boolean
   readonly signal: AbortSignal | undefined
   /** How long to stay with a node whose list was degraded, if there may be others. */

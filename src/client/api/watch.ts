@@ -4,7 +4,7 @@ import { checkSignal } from '../../base/option-validator.ts'
 import { dateNow, performance, sleep } from '../../os/real-time.ts'
 import { degradedReporterOf, optionsOf } from './option-checks.ts'
 import type { WatchOptions } from './store.ts'
-import { keyToOwnBytes } from './to-bytes.ts'
+import { keyToOwnBytes, rangeToOwnBytes } from './to-bytes.ts'
 import type { KeyChange, StreamEvent, Transport, WatchRequest } from './transport.ts'
 import { WatchRetries, watchTimeoutMsDefault } from './watch-retries.ts'
 import { WatchedKeys } from './watched-keys.ts'
@@ -12,15 +12,13 @@ import { WatchedKeys } from './watched-keys.ts'
 /** @throws SunwiseError `BAD_REQUEST`, `BAD_KEY`, `BAD_TIMEOUT` */
 function requestOf(options: WatchOptions): Omit<WatchRequest, 'degradedMsMax'> {
   optionsOf.watch.check(options)
-  const { key, prefix, values = true, onReady, signal, timeoutMs = watchTimeoutMsDefault } = options
+  const { key, values = true, onReady, signal, timeoutMs = watchTimeoutMsDefault } = options
   checkSignal(signal)
-  if (key !== undefined && prefix !== undefined)
-    throw new SunwiseError('BAD_REQUEST', 'Cannot watch: give either a key or a prefix')
   if (onReady !== undefined && typeof onReady !== 'function')
     throw new SunwiseError('BAD_REQUEST', `The option onReady is of type ${typeof onReady}; expected a function`)
   if (typeof timeoutMs !== 'number' || !(timeoutMs > 0))
     throw new SunwiseError('BAD_TIMEOUT', `The timeoutMs ${String(timeoutMs)} is not a positive number or Infinity`)
-  return { key: keyToOwnBytes(key ?? prefix ?? ''), isPrefix: key === undefined, values, signal }
+  return { ...rangeToOwnBytes(options), key: key === undefined ? key : keyToOwnBytes(key), values, signal }
 }
 
 const isDegraded = (event: StreamEvent): boolean => event.type !== 'reset' && event.isDegraded
@@ -33,7 +31,7 @@ export async function* changesOf(
   const request = requestOf(options)
   const { signal } = options
   const reportIfDegraded = degradedReporterOf(options)
-  const keys = new WatchedKeys(request.isPrefix ? undefined : request.key)
+  const keys = new WatchedKeys(request.key)
   const retries = new WatchRetries(options.timeoutMs)
   let { onReady } = options
   let wasOpen = false

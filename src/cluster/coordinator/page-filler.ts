@@ -144,7 +144,8 @@ export class PageFiller {
     const valueBytes = bytes === 'dead' ? 0 : bytes
     if (page.scope.values) {
       const record = keepsResponse(page, isSole) ? set : listedSetOf(pooledCopyOf(set.u8, set.start, set.end))
-      page.found.push({ record, partition: page.partition, valueBytes, receipt })
+      const isAgreed = set === merged.sets[0] && merged.sets.length + merged.valueless.length === receipt.acks
+      page.found.push({ record, partition: page.partition, valueBytes, receipt, isAgreed })
     }
     if (!page.counts) page.bytes += valueBytes
     return show(page, key)

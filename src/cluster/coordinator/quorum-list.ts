@@ -564,7 +564,7 @@ export class QuorumList {
  * Returns the bounds of a range list. Such a list has a tag in its `prefix`, so the prefix always
  * has an upper bound.
  */
-function boundsOf(prefix: Uint8Array, options: ListRequestOptions): ListBounds | undefined {
+export function boundsOf(prefix: Uint8Array, options: Partial<ListRequestOptions>): ListBounds | undefined {
   if (!isRangeList(options)) return undefined
   const { gt, gte, lt, lte, reverse } = options
   return {

@@ -73,6 +73,16 @@ export abstract class Replica implements Service {
     })
   }
 
+  /** Returns the lowest term that the replica accepts in the partition of a key, as a strong read does. */
+  promisedTerm({ bucketId, key }: ReplicaKey, call: ReplicaCall, done: Callback<number>): void {
+    const frame = new RequestFrame().create(FrameKind.read, bucketId, key, digestBytes)
+    frame.u8.fill(0, frame.bodyStart, frame.bytes)
+    frame.flags = RequestFlag.inTerm | RequestFlag.digestOnly
+    this.call(frame, call, (result) =>
+      result instanceof ResponseFrame ? done(undefined, result.term) : done(result, undefined),
+    )
+  }
+
   /**
    * Submits a `replicate` request, for work in the background. With the `dotSet` of the record's
    * source, the replica also removes the versions that were deleted there.

@@ -7,24 +7,25 @@
  *
  * The watcher subscribes before it reads anything, so that it misses no change in between. A
  * **reset** means that any key may have changed (engine/notifications/topic.ts). At each reset the
- * watcher lists the topic and reads each key, while it continues to handle notifications. A
- * notification during the read of its key causes another read, because the first may have missed
- * the change.
+ * watcher lists its keys with their values, while it continues to handle notifications. It reads
+ * only the keys for which the list cannot stand in for a read (listing.ts). A notification during
+ * the read of its key causes another read, because the first may have missed the change.
  *
- * The watcher stores keys, but no values. While its consumer is paused, it collects the changed
- * keys. If there are too many, it discards them and resets, so that a slow consumer cannot exhaust
- * the memory.
+ * The watcher stores no values, except those of one page. While its consumer is paused, it collects
+ * the changed keys. If there are too many, it discards them and resets, so that a slow consumer
+ * cannot exhaust the memory.
  */
 
-import { keyText } from '../../base/bytes.ts'
 import type { SunwiseError } from '../../base/errors.ts'
 import { keyStateOf } from '../../base/key-state.ts'
 import type { ByteBudget } from '../../base/memory/byte-budget.ts'
 import { Limits, ThreadLimits } from '../../config.ts'
 import type { NotificationListener, Topic } from '../../engine/notifications/topic.ts'
 import type { Clock } from '../../env.ts'
-import type { Callback, ListPage, ReadResponse } from '../../model/requests.ts'
+import type { BoundOptions, Callback, ListPage, ReadResponse } from '../../model/requests.ts'
 import { KeyTable } from './key-table.ts'
+import type { ListedPage } from './listed-page.ts'
+import { Listing } from './listing.ts'
 
 /**
  * After `reset`, every key that has a value gets a `change`, and then `ready` follows. A key that
@@ -45,6 +46,9 @@ export type WatchConsumer = {
   fail(error: SunwiseError): void
 }
 
+/** Limits a watcher to a part of its topic: the keys in [from, to). `options` select the same keys in a list. */
+export type WatchedRange = { readonly from: string; readonly to: string; readonly options: BoundOptions }
+
 /** What all watchers of a bucket share on one thread (watchers.ts). */
 export type WatchedBucket = {
   /** Shows the wall time, because the expiry times in responses are wall times. */
@@ -55,23 +59,12 @@ export type WatchedBucket = {
   /** Returns whether a key belongs to the store itself. */
   isInternal(key: string): boolean
   read(key: string, done: Callback<ReadResponse>): void
-  list(prefix: string, cursor: Uint8Array | undefined, done: Callback<ListPage>): void
+  list(watcher: Watcher, cursor: Uint8Array | undefined, done: Callback<ListedPage>): void
   /** Returns the pause between two tests of whether a quorum has returned. */
   probeMs(): number
   /** Called when a watcher has work. It then needs calls of `tick` until that returns false. */
   woke(watcher: Watcher): void
   closed(watcher: Watcher): void
-}
-
-/** A list of the topic, from its `reset` to its `ready`. */
-type Listing = {
-  readonly beganMs: number
-  /** The keys of the page that are not read yet, and the number of requests in flight. */
-  keys: string[]
-  requests: number
-  cursor: Uint8Array | undefined
-  hasMorePages: boolean
-  isDegraded: boolean
 }
 
 const readsMax = 32
@@ -87,12 +80,15 @@ const resetPauseMsMin = 2000
 const recentMs = 2000
 const recentKeysMax = 1024
 const retryMs = 100
+/** A consumer that pauses for longer loses its listed values, so that other watchers can use their memory. */
+const heldMsMax = 5000
 const never = Number.POSITIVE_INFINITY
 /** The name of a failed list in `#failures`. It cannot collide with a key, because no key is empty. */
 const listKey = ''
 
 export class Watcher implements NotificationListener {
   readonly topic: Topic
+  readonly range: WatchedRange | undefined
   readonly #bucket: WatchedBucket
   readonly #consumer: WatchConsumer
   /** The keys to read, the state last reported for each recent key, and the keys' expiry times. */
@@ -126,8 +122,9 @@ export class Watcher implements NotificationListener {
   #nextExpiryMs = never
   #untrackedExpiryMs = never
 
-  constructor(topic: Topic, bucket: WatchedBucket, consumer: WatchConsumer) {
+  constructor(topic: Topic, range: WatchedRange | undefined, bucket: WatchedBucket, consumer: WatchConsumer) {
     this.topic = topic
+    this.range = range
     this.#bucket = bucket
     this.#consumer = consumer
     this.#changed = new KeyTable(bucket.changes)
@@ -137,6 +134,7 @@ export class Watcher implements NotificationListener {
 
   changed(key: string): void {
     if (this.#bucket.isInternal(key)) return
+    if (this.range !== undefined && (key < this.range.from || key >= this.range.to)) return
     this.#collect(key)
     this.#advance()
   }
@@ -156,6 +154,7 @@ export class Watcher implements NotificationListener {
     if (this.#isClosed) return
     this.#isClosed = true
     for (const table of [this.#changed, this.#recent, this.#expiries]) table.clear()
+    this.#listing?.dropValues()
     this.#bucket.closed(this)
   }
 
@@ -168,6 +167,7 @@ export class Watcher implements NotificationListener {
   /** Runs the work that is due. Returns whether the watcher needs further ticks. */
   tick(nowMs: number, wallMs: number): boolean {
     if (this.#recent.size > 0 && nowMs - this.#lastEventMs > recentMs) this.#recent.clear()
+    if (this.#listing !== undefined && nowMs - this.#listing.advancedMs > heldMsMax) this.#listing.dropValues()
     if (wallMs >= this.#nextExpiryMs) this.#collectExpired(wallMs)
     if (wallMs >= this.#untrackedExpiryMs) this.#needsReset = true
     if (this.#probe !== undefined && nowMs >= this.#probeAtMs) this.#runProbe(this.#probe)
@@ -228,8 +228,7 @@ export class Watcher implements NotificationListener {
 
   #beginList(beganMs: number): void {
     const { key, isPrefix } = this.topic
-    const keys = isPrefix ? [] : [key]
-    this.#listing = { beganMs, keys, requests: 0, cursor: undefined, hasMorePages: isPrefix, isDegraded: false }
+    this.#listing = new Listing(beganMs, isPrefix ? undefined : key)
     this.#hasStarted = true
     this.#needsReset = false
     this.#probe = this.#failures = undefined
@@ -242,11 +241,12 @@ export class Watcher implements NotificationListener {
 
   #continueList(listing: Listing, nowMs: number): void {
     const { keys } = listing
+    while (listing.hasValues && this.#mayEmit) this.#reportListed(listing, nowMs)
     // If a notification has already started a read of the next key, the list waits for it, because
     // two reads of one key could finish out of order.
     while (keys.length > 0 && this.#mayRead && !this.#reading.includes(keys.at(-1)!))
       this.#read(keys.pop()!, listing, nowMs)
-    if (keys.length > 0 || listing.requests > 0) return
+    if (listing.hasValues || keys.length > 0 || listing.requests > 0) return
     if (listing.hasMorePages) return this.#listPage(listing, nowMs)
     this.#listing = undefined
     this.#resetsFromMs = nowMs + Math.max(resetPauseMsMin, 2 * (nowMs - listing.beganMs))
@@ -255,18 +255,26 @@ export class Watcher implements NotificationListener {
 
   #listPage(listing: Listing, beganMs: number): void {
     const { cursor } = listing
-    const request = (done: Callback<ListPage>): void => this.#bucket.list(this.topic.key, cursor, done)
+    const request = (done: Callback<ListedPage>): void => this.#bucket.list(this, cursor, done)
     listing.requests++
+    listing.beginPage(this.#reading)
     request((error, page) => {
       listing.requests--
+      if (this.#isClosed) return
       if (page === undefined) return this.#retryOrFail(listKey, error!, beganMs)
       this.#failures?.delete(listKey)
-      listing.keys = page.keys.map(({ key }) => keyText(key)).reverse()
-      listing.cursor = page.cursor
-      listing.hasMorePages = page.cursor !== undefined
+      listing.takePage(page, this.#bucket.clock.monotonicMs())
       if (page.receipt?.degraded === true) this.#onDegraded(request, listing)
       this.#advance()
     })
+  }
+
+  #reportListed(listing: Listing, nowMs: number): void {
+    const { key, response } = listing.nextValue(nowMs)
+    if (this.#consumer.refusalOf?.(response) !== undefined) return void listing.keys.push(key)
+    // One key is a cheaper probe than its page.
+    if (response.receipt.degraded) this.#onDegraded(this.#bucket.read.bind(this.#bucket, key), listing)
+    this.#report(key, response)
   }
 
   // Reads.
@@ -275,14 +283,15 @@ export class Watcher implements NotificationListener {
   #read(key: string, listing: Listing | undefined, beganMs: number): void {
     const request = (done: Callback<ReadResponse>): void => this.#bucket.read(key, done)
     this.#reading.push(key)
+    this.#listing?.overtake(key)
     if (listing !== undefined) listing.requests++
     request((error, response) => {
       this.#reading.splice(this.#reading.indexOf(key), 1)
       if (listing !== undefined) listing.requests--
       if (this.#isClosed) return
       if (response !== undefined && !this.#isPaused) error = this.#consumer.refusalOf?.(response)
-      // The watcher stores no values, so a response that the consumer cannot take now is discarded,
-      // and the key is read again later. A pause alone does not count as a failure.
+      // A response that the consumer cannot take now is discarded, and the key is read again later.
+      // A pause alone does not count as a failure.
       if (response === undefined || error !== undefined || this.#isPaused) {
         if (listing === undefined) this.#collect(key)
         else listing.keys.push(key)

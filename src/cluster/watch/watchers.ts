@@ -1,16 +1,17 @@
 /**
- * Creates and drives the watchers of one thread (watcher.ts). To **reset**, a watcher lists and
- * reads all its keys again. Watchers share their reads and lists (shared-requests.ts). They also
- * share `ThreadLimits.watchBytesMax` of memory, in three parts:
+ * Creates and drives the watchers of one thread (watcher.ts). To **reset**, a watcher lists all its
+ * keys again. Watchers share their reads and lists (shared-requests.ts). They also
+ * share `ThreadLimits.watchBytesMax` of memory, in four parts:
  *
  *   share   used for                            when it is full
- *   1/4     the watchers themselves             a new watcher is refused with OVERLOADED
- *   1/4     changed keys that wait for a read   the watcher resets
- *   1/2     expiry times                        the watcher resets when that key expires
+ *   1/5     the watchers themselves             a new watcher is refused with OVERLOADED
+ *   1/5     changed keys that wait for a read   the watcher resets
+ *   1/5     listed values                       the watcher reads each key of the page
+ *   2/5     expiry times                        the watcher resets when that key expires
  *           and recently reported versions      the watcher may repeat an event
  */
 
-import { keyText } from '../../base/bytes.ts'
+import { keyText, noBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { ByteBudget } from '../../base/memory/byte-budget.ts'
 import { wallClockOf } from '../../cluster/time/store-clock.ts'
@@ -18,10 +19,12 @@ import { ThreadLimits } from '../../config.ts'
 import type { Later, NotificationSource } from '../../engine/notifications/topic.ts'
 import type { Clock } from '../../env.ts'
 import { toBytes } from '../../model/redis/binary-text.ts'
-import type { DataRequests, ListPage, ReadResponse, ResolvedBucket } from '../../model/requests.ts'
-import { checkList, checkRead } from '../checks.ts'
+import type { BoundOptions, Callback, DataRequests, ReadResponse, ResolvedBucket } from '../../model/requests.ts'
+import { checkList, checkRead, isRangeList } from '../checks.ts'
+import { boundsOf } from '../coordinator/quorum-list.ts'
+import { ListedPage } from './listed-page.ts'
 import { SharedRequests } from './shared-requests.ts'
-import { type WatchConsumer, type WatchedBucket, Watcher } from './watcher.ts'
+import { type WatchConsumer, type WatchedBucket, type WatchedRange, Watcher } from './watcher.ts'
 
 export type WatchersOptions = {
   readonly clock: Clock
@@ -36,6 +39,12 @@ export type WatchersOptions = {
   readonly bytesMax?: number
 }
 
+/** One `key`, or the keys that a list with the other options would show. */
+export type WatchSelection = BoundOptions & {
+  readonly key?: Uint8Array | undefined
+  readonly prefix?: Uint8Array | undefined
+}
+
 /** Controls a watcher. */
 export type Watch = Pick<Watcher, 'resume' | 'close'>
 
@@ -43,15 +52,19 @@ export type Watch = Pick<Watcher, 'resume' | 'close'>
 const runningMax = { reads: 64, lists: 4 }
 const pageKeys = 256
 const tickMs = 100
-/** Approximate memory of an idle watcher and its subscription, without the bytes of its key. */
+/** Approximate memory of an idle watcher and its subscription, without the bytes of its keys. */
 const watcherBytes = 1024
+
+/** A range has its bounds twice: as text, and as options. */
+const bytesOf = ({ topic, range }: Watcher): number =>
+  watcherBytes + topic.key.length + (range === undefined ? 0 : 2 * (range.from.length + range.to.length))
 
 export class Watchers {
   readonly #options: WatchersOptions
   readonly #clock: Clock
-  readonly #budgets: Record<'watchers' | 'changes' | 'memos', ByteBudget>
+  readonly #budgets: Record<'watchers' | 'changes' | 'pages' | 'memos', ByteBudget>
   readonly #reads: SharedRequests<ReadResponse>
-  readonly #lists: SharedRequests<ListPage>
+  readonly #lists: SharedRequests<ListedPage>
   readonly #buckets = new Map<number, BucketWatchers>()
   /** The watchers that need ticks. An idle one takes no CPU time. */
   readonly #awake = new Set<Watcher>()
@@ -61,8 +74,8 @@ export class Watchers {
     const { bytesMax = ThreadLimits.watchBytesMax, later } = options
     this.#options = options
     this.#clock = wallClockOf(options.clock)
-    const share = (part: number): ByteBudget => new ByteBudget(part * bytesMax)
-    this.#budgets = { watchers: share(1 / 4), changes: share(1 / 4), memos: share(1 / 2) }
+    const share = (fifths: number): ByteBudget => new ByteBudget((fifths * bytesMax) / 5)
+    this.#budgets = { watchers: share(1), changes: share(1), pages: share(1), memos: share(2) }
     this.#reads = new SharedRequests(runningMax.reads, later)
     this.#lists = new SharedRequests(runningMax.lists, later)
   }
@@ -72,21 +85,20 @@ export class Watchers {
   }
 
   /**
-   * Starts to watch a key, or all keys with a prefix. The consumer is first called after this
-   * returns.
-   * @throws SunwiseError `BAD_KEY`, `BAD_QUORUM`, `OVERLOADED`
+   * Starts to watch. The consumer is first called after this returns.
+   * @throws SunwiseError `BAD_REQUEST`, `BAD_KEY`, `BAD_QUORUM`, `OVERLOADED`
    */
-  watch(bucket: ResolvedBucket, key: Uint8Array, isPrefix: boolean, consumer: WatchConsumer): Watch {
-    // The options are placeholders: only the key or the prefix needs a check.
-    const problem = isPrefix
-      ? checkList(bucket, { prefix: key, limit: 1, values: false })
-      : (checkRead(bucket, key, {}) ?? this.#options.checkInternalKey(bucket, key))
+  watch(bucket: ResolvedBucket, selection: WatchSelection, consumer: WatchConsumer): Watch {
+    const problem = this.#check(bucket, selection)
     if (problem !== undefined) throw problem
-    if (!this.#budgets.watchers.fits(watcherBytes + key.length))
-      throw new SunwiseError('OVERLOADED', `Cannot watch: this thread has ${this.count} watchers; use another node`)
-    this.#budgets.watchers.enter(watcherBytes + key.length)
+    const { key, prefix = noBytes } = selection
+    const topic = { bucketId: bucket.id, key: keyText(key ?? prefix), isPrefix: key === undefined }
     const watched = this.#buckets.get(bucket.id) ?? this.#open(bucket)
-    const watcher = new Watcher({ bucketId: bucket.id, key: keyText(key), isPrefix }, watched, consumer)
+    const watcher = new Watcher(topic, watchedRangeOf(selection), watched, consumer)
+    if (!this.#budgets.watchers.fits(bytesOf(watcher)))
+      throw new SunwiseError('OVERLOADED', `Cannot watch: this thread has ${this.count} watchers; use another node`)
+    this.#budgets.watchers.enter(bytesOf(watcher))
+    this.#buckets.set(bucket.id, watched)
     watched.watchers.set(watcher, false)
     // Subscribing may call the consumer at once, before the caller has the `Watch`. So it is
     // deferred, and the watcher may be closed by then.
@@ -117,6 +129,14 @@ export class Watchers {
     for (const watched of this.#buckets.values()) failEach(watched, error)
   }
 
+  #check(bucket: ResolvedBucket, { key, prefix, gt, gte, lt, lte }: WatchSelection): SunwiseError | undefined {
+    const list = { prefix, gt, gte, lt, lte, limit: pageKeys, values: true }
+    if (key === undefined) return checkList(bucket, list)
+    if (prefix !== undefined || isRangeList(list))
+      return new SunwiseError('BAD_REQUEST', 'Cannot watch: give either a key, or a prefix and its bounds')
+    return checkRead(bucket, key, {}) ?? this.#options.checkInternalKey(bucket, key)
+  }
+
   #open(bucket: ResolvedBucket): BucketWatchers {
     const { notifications, checkInternalKey } = this.#options
     const router = this.#options.router()
@@ -130,12 +150,14 @@ export class Watchers {
       isInternal: (key) => key[0] === '\xff' && checkInternalKey(bucket, toBytes(key)) !== undefined,
       read: (key, done) =>
         this.#reads.request(`${id} ${key}`, (got) => router.get(watched.bucket, toBytes(key), {}, got), done),
-      list: (prefix, cursor, done) => {
-        // A delete that reached only one replica would hide a key from the list, although a read
-        // may still return its value. So deleted keys are listed too, and the read of each decides.
-        const options = { prefix: toBytes(prefix), cursor, limit: pageKeys, values: false, withDeleted: true }
-        const name = `${id} ${cursor?.join() ?? ''} ${prefix}`
-        this.#lists.request(name, (listed) => router.list(watched.bucket, options, listed), done)
+      list: ({ topic, range }, cursor, done) => {
+        const prefix = toBytes(topic.key)
+        const options = { ...range?.options, prefix, cursor, limit: pageKeys, values: true, verifies: true }
+        const list = (listed: Callback<ListedPage>): void =>
+          router.list(watched.bucket, options, (error, page) =>
+            listed(error, page && new ListedPage(page, this.#budgets.pages)),
+          )
+        this.#lists.request(JSON.stringify([id, topic.key, range?.from, range?.to, cursor?.join()]), list, done)
       },
       // A probe repeats a degraded request, to learn whether the quorum is back. The pause grows
       // with the watchers, so that together they send at most 1,000 probes a second.
@@ -146,16 +168,21 @@ export class Watchers {
         if (watched.watchers.get(watcher) === true) notifications.unsubscribe(watcher.topic, watcher)
         watched.watchers.delete(watcher)
         if (watched.watchers.size === 0) this.#buckets.delete(id)
-        this.#budgets.watchers.leave(watcherBytes + watcher.topic.key.length)
+        this.#budgets.watchers.leave(bytesOf(watcher))
       },
     }
-    this.#buckets.set(id, watched)
     return watched
   }
 }
 
 /** The values of `watchers` say whether each watcher has subscribed yet. */
 type BucketWatchers = WatchedBucket & { bucket: ResolvedBucket; readonly watchers: Map<Watcher, boolean> }
+
+function watchedRangeOf({ prefix = noBytes, gt, gte, lt, lte }: WatchSelection): WatchedRange | undefined {
+  const options = { gt, gte, lt, lte }
+  const bounds = boundsOf(prefix, options)
+  return bounds && { from: keyText(bounds.from), to: keyText(bounds.to), options }
+}
 
 function failEach({ watchers }: BucketWatchers, error: SunwiseError): void {
   for (const watcher of watchers.keys()) watcher.fail(error)

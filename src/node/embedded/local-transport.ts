@@ -182,9 +182,7 @@ export class LocalTransport implements Transport {
     const bucket = this.#beginRequest()
     const { embedded } = this
     embedded.keepAlive()
-    return new LocalWatch(request, (consumer) =>
-      embedded.runtime.watchers.watch(bucket, request.key, request.isPrefix, consumer),
-    )
+    return new LocalWatch(request, (consumer) => embedded.runtime.watchers.watch(bucket, request, consumer))
   }
 
   /** Records a request in the trace, and returns its bucket. */

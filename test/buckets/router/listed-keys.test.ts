@@ -38,7 +38,7 @@ function setUp() {
     const record = listedSetOf(encodeSet(set, actors))
     const live = set.versions.filter(({ expiresAtMs }) => expiresAtMs !== 1)
     const valueBytes = live.reduce((bytes, { value }) => bytes + value.length, 0)
-    return { record, partition: partitionOfKey(keyOf(index)), valueBytes, receipt }
+    return { record, partition: partitionOfKey(keyOf(index)), valueBytes, receipt, isAgreed: true }
   }
   const listed = (sets: readonly VersionSet[], borrows: boolean): readonly ListResponseKey[] => {
     const page = { keys: sets.map((_, index) => keyOf(index)), found: sets.map(foundOf), cursor: undefined, borrows }
@@ -93,7 +93,7 @@ test('A page keeps no record with a large value, or with much besides its live v
 test("A key that is not borrowed does not keep its replica's response in memory", () => {
   const key = new Uint8Array(1000).subarray(0, 3)
   const record = listedSetOf(encodeSet(setOf([versionOf(0, key, 0)]), actors))
-  const found = [{ record, partition: partitionOfKey(key), valueBytes: key.length, receipt }]
+  const found = [{ record, partition: partitionOfKey(key), valueBytes: key.length, receipt, isAgreed: true }]
   const page = setUp().responses.ofPage(
     bucket,
     { keys: [key], found, cursor: undefined, borrows: false },

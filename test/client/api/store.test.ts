@@ -20,6 +20,7 @@ import { strongSuite } from '../../conformance/strong-suite.ts'
 import { transactionSuite } from '../../conformance/transaction-suite.ts'
 import { typedSuite } from '../../conformance/typed-suite.ts'
 import { updateSuite } from '../../conformance/update-suite.ts'
+import { watchSuite } from '../../conformance/watch-suite.ts'
 import { problemOf, ServerProcess } from '../../process/server-process.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 
@@ -72,6 +73,8 @@ manyKeysSuite('open()', () => embedded)
 manyKeysSuite('connect()', () => client)
 countSuite('open()', async () => embedded)
 countSuite('connect()', async () => client)
+watchSuite('open()', () => embedded)
+watchSuite('connect()', () => client)
 
 test('Transaction functions of four clients that read a key separately lose no change (slow)', async () => {
   const clients = Array.from({ length: 4 }, connected)

@@ -10,7 +10,7 @@ import { bucketInForce, newBucketProperties } from '../../../src/cluster/topolog
 import { Watchers } from '../../../src/cluster/watch/watchers.ts'
 import { ThreadLimits } from '../../../src/config.ts'
 import { TopicTable } from '../../../src/engine/notifications/topic-table.ts'
-import type { Callback, ReadResponse } from '../../../src/model/requests.ts'
+import type { BoundOptions, Callback, ReadResponse } from '../../../src/model/requests.ts'
 import { EventQueue } from '../../sim/cluster/event-queue.ts'
 import { toBytes } from '../../support/bytes.ts'
 import { scale } from '../../tier.ts'
@@ -25,6 +25,8 @@ class Fixture {
   readonly counts = { reads: 0, lists: 0 }
   readonly watchers: Watchers
   delayMs = (): number => 1
+  /** Whether a list can stand in for the read of a key. */
+  isVerified = (_key: string): boolean => true
   isDegraded = false
   isDeleted = false
   /** Returns the error for a key, or for a list. */
@@ -47,13 +49,18 @@ class Fixture {
           this.counts.reads++
           this.#respond(key, done, () => this.#read(key))
         },
-        list: (_bucket, { prefix, cursor, limit }, done) => {
+        list: (_bucket, { prefix, gte, cursor, limit }, done) => {
           this.counts.lists++
           this.#respond(undefined, done, () => {
-            const isNext = (key: string) => key.startsWith(keyText(prefix!)) && (!cursor || key > keyText(cursor))
-            const keys = this.liveKeys().filter(isNext).slice(0, limit).map(toBytes)
-            const listed = keys.map((key) => ({ key, response: undefined }))
-            return { keys: listed, cursor: keys[limit - 1], receipt: this.#receipt }
+            const isNext = (key: string): boolean =>
+              key.startsWith(keyText(prefix!)) && (!gte || key >= keyText(gte)) && (!cursor || key > keyText(cursor))
+            const all = this.liveKeys().filter(isNext).slice(0, limit)
+            const { listed = [], others = [] } = Object.groupBy(all, (key) =>
+              this.isVerified(key) ? 'listed' : 'others',
+            )
+            const keys = listed.map((key) => ({ key: toBytes(key), response: this.#read(key) }))
+            const next = all.length === limit ? toBytes(all.at(-1)!) : undefined
+            return { keys, unverified: others.map(toBytes), cursor: next, receipt: this.#receipt }
           })
         },
       }),
@@ -102,29 +109,37 @@ class Fixture {
   }
 
   /** `lines` has the events of the server, and `shown` the versions that an application knows. */
-  watch(key: string, isPrefix = true) {
+  watch(key: string, isPrefix = true, bounds: BoundOptions = {}) {
     const keys = new WatchedKeys(undefined)
     const client = { key, lines: [] as string[], shown: new Map<string, number>(), takesMore: (): boolean => true }
-    const watch = this.watchers.watch(bucket, toBytes(key), isPrefix, {
-      refusalOf: () => this.refusal,
-      take: (event) => {
-        const { etag, values = [], receipt } = event.type === 'change' ? event.response : ({} as Partial<ReadResponse>)
-        const isDegraded = event.type === 'ready' ? event.isDegraded : receipt?.degraded === true
-        const name = event.type === 'change' ? `${values.length > 0 ? 'put' : 'delete'} ${event.key}` : event.type
-        client.lines.push(isDegraded ? `${name}?` : name)
-        const change = { etag, siblings: values.length, isDegraded, found: undefined }
-        for (const each of keys.take(
-          event.type === 'change' ? { ...change, ...event, key: toBytes(event.key) } : event,
-        )) {
-          const [text, version] = [keyText(each.key), Number(each.etag)]
-          assert.ok(!(version < client.shown.get(text)!), `${text} goes back`)
-          if (each.siblings === 0) client.shown.delete(text)
-          else client.shown.set(text, version)
-        }
-        return client.takesMore()
+    const watch = this.watchers.watch(
+      bucket,
+      { [isPrefix ? 'prefix' : 'key']: toBytes(key), ...bounds },
+      {
+        refusalOf: () => this.refusal,
+        take: (event) => {
+          const {
+            etag,
+            values = [],
+            receipt,
+          } = event.type === 'change' ? event.response : ({} as Partial<ReadResponse>)
+          const isDegraded = event.type === 'ready' ? event.isDegraded : receipt?.degraded === true
+          const name = event.type === 'change' ? `${values.length > 0 ? 'put' : 'delete'} ${event.key}` : event.type
+          client.lines.push(isDegraded ? `${name}?` : name)
+          const change = { etag, siblings: values.length, isDegraded, found: undefined }
+          for (const each of keys.take(
+            event.type === 'change' ? { ...change, ...event, key: toBytes(event.key) } : event,
+          )) {
+            const [text, version] = [keyText(each.key), Number(each.etag)]
+            assert.ok(!(version < client.shown.get(text)!), `${text} goes back`)
+            if (each.siblings === 0) client.shown.delete(text)
+            else client.shown.set(text, version)
+          }
+          return client.takesMore()
+        },
+        fail: ({ code }) => client.lines.push(code),
       },
-      fail: ({ code }) => client.lines.push(code),
-    })
+    )
     return Object.assign(client, { resume: () => watch.resume(), close: () => watch.close() })
   }
 }
@@ -132,7 +147,8 @@ class Fixture {
 test('Watchers converge, and never go back, through slow reads, pauses, failures, expiry and resets (slow)', () => {
   for (let seed = 0; seed < 50 * scale; seed++) {
     const random = new SeededRandom(`watchers ${seed}`)
-    const fixture = new Fixture(random.pick([ThreadLimits.watchBytesMax, 13_000]))
+    const fixture = new Fixture(random.pick([ThreadLimits.watchBytesMax, 16_000]))
+    fixture.isVerified = () => !random.chance(1, 4)
     fixture.delayMs = () => random.pick([0, 1, 1, 20, 400])
     fixture.failureOf = () => (random.chance(1, 30) ? new SunwiseError('OVERLOADED', 'Busy') : undefined)
     const clients = ['', 'a', 'a'].map((prefix) => fixture.watch(prefix))
@@ -167,6 +183,83 @@ test('Watchers: a read from before a reset does not bring back a key that is gon
   fixture.table.reset()
   fixture.pass(3000)
   assert.deepEqual(client.lines, ['reset', 'ready', 'put a', 'reset', 'ready'])
+})
+
+test('Watchers: a list reads only the keys that it cannot verify', () => {
+  const fixture = new Fixture()
+  for (let index = 0; index < 600; index++) fixture.write(`k${index}`)
+  fixture.isVerified = (key) => key !== 'k7'
+  const client = fixture.watch('')
+  // The consumer pauses after each event, but its values wait for it.
+  client.takesMore = () => false
+  for (let step = 0; step < 700; step++) {
+    fixture.pass(10)
+    client.resume()
+  }
+  assert.equal(client.shown.size, 600)
+  assert.deepEqual(fixture.counts, { lists: 3, reads: 1 })
+})
+
+test('Watchers: a listed value does not follow the newer one of a read', () => {
+  for (const others of [0, 1100]) {
+    const fixture = new Fixture()
+    fixture.write('a')
+    const delays = [1, 2000]
+    fixture.delayMs = () => delays.shift() ?? 1
+    const client = fixture.watch('')
+    fixture.pass(10)
+    for (let index = 0; index < others; index++) fixture.write(`k${index}`, { ttlMs: 0 })
+    fixture.write('a')
+    fixture.pass(3000)
+    assert.equal(client.lines.at(-1), 'ready')
+    assert.deepEqual([...client.shown], [['a', 2 + others]])
+  }
+})
+
+test('Watchers: a page is held once for all, and returns its memory if they stall or leave', () => {
+  // Two pages do not fit.
+  const fixture = new Fixture(100_000)
+  for (const prefix of 'ab') for (let index = 0; index < 30; index++) fixture.write(`${prefix}${index}`)
+  const readsOfList = (): number => {
+    const before = fixture.counts.reads
+    const client = fixture.watch('b')
+    fixture.pass(100)
+    client.close()
+    assert.equal(client.shown.size, 30)
+    return fixture.counts.reads - before
+  }
+  const stall = () => {
+    const clients = [0, 1].map(() => fixture.watch('a'))
+    for (const client of clients) client.takesMore = () => client.lines.length < 5
+    fixture.pass(100)
+    return clients
+  }
+  const leaving = stall()
+  assert.equal(fixture.counts.reads, 0)
+  assert.equal(readsOfList(), 30)
+  for (const client of leaving) client.close()
+  assert.equal(readsOfList(), 0)
+  const stalled = stall()
+  fixture.pass(6000)
+  assert.equal(readsOfList(), 0)
+  for (const client of stalled) Object.assign(client, { takesMore: () => true }).resume()
+  fixture.pass(100)
+  for (const { shown, lines } of stalled) assert.deepEqual([shown.size, lines.at(-1)], [30, 'ready'])
+})
+
+test('Watchers with bounds neither list nor read the keys outside them', () => {
+  const fixture = new Fixture()
+  for (let index = 1000; index < 2000; index++) fixture.write(`{t}${index}`)
+  const clients = ['{t}1980', '{t}1990'].map((gte) => fixture.watch('{t}', true, { gte: toBytes(gte) }))
+  fixture.pass(100)
+  fixture.write('{t}1979')
+  fixture.write('{t}2000')
+  fixture.pass(100)
+  assert.deepEqual(fixture.counts, { lists: 2, reads: 1 })
+  assert.deepEqual(
+    clients.map(({ shown }) => shown.size),
+    [21, 11],
+  )
 })
 
 test('Watchers of one key share a read, and the notifications of three replicas give one event', () => {
@@ -280,7 +373,7 @@ test('Watchers: a key that a degraded list lacks is reported only if it has expi
 })
 
 test('Watchers end with their bucket, and are refused beyond their memory', () => {
-  const fixture = new Fixture(13_000)
+  const fixture = new Fixture(16_000)
   const clients = ['a', 'b', 'c'].map((key) => fixture.watch(key, false))
   assert.throws(() => fixture.watch('d'), { code: 'OVERLOADED' })
   clients.pop()!.close()

@@ -11,7 +11,7 @@ import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { type Bucket, connect, type Store, SunwiseError } from '../../../src/client/connect.ts'
+import { type Bucket, connect, type Store, SunwiseError, type WatchEvent } from '../../../src/client/connect.ts'
 import { rejectsWith } from '../../support/errors.ts'
 import { compatSkip, linkCompatPackages, needsCompatPackages, withSources } from '../../support/sources.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
@@ -312,6 +312,14 @@ const checks: Readonly<Record<string, RecipeCheck>> = {
     assert.deepEqual(seen, posts.toReversed())
     const all = [...posts, ...arrived].filter(({ id }) => id !== removed.id).toReversed()
     for (const each of applications) assert.deepEqual(await postsOf(each, 'bob'), all)
+
+    const events = applications[2]!['followFeed']!('bob', 3) as unknown as AsyncGenerator<WatchEvent<Post>>
+    const nextPost = async () => (await events.next()).value.entry?.content
+    const newest = [await nextPost(), await nextPost(), await nextPost()]
+    assert.deepEqual(new Set(newest), new Set(all.slice(0, 3)))
+    for (const post of [postAt(500), postAt(9000)]) await applications[0]!['addPost']!('bob', post)
+    assert.deepEqual(await nextPost(), postAt(9000))
+    await events.return(undefined)
   },
   'from-keyv-or-level.md': async (applications) => {
     const values = ['Ada', '42', 42, '', null, false, { a: ['b'] }]

@@ -96,7 +96,7 @@ export class Harness {
       scan: (_bucket, { cursor }, done) =>
         done(undefined, { rows: new Uint8Array(), next: { ...cursor, partitions: [] }, listed: 0, isDegraded: false }),
       watchers: {
-        watch: (_bucket, _key, _isPrefix, consumer) => {
+        watch: (_bucket, _selection, consumer) => {
           setImmediate(() => consumer.fail(new SunwiseError('CLOSED', 'This server has no watchers')))
           return { resume: () => {}, close: () => {} }
         },

@@ -1,7 +1,8 @@
 /**
- * Clients that watch a key or a prefix, and apply their events to a map. They pause at random, and
- * go to another node when theirs fails. Each event goes into the history as a read. Once the faults
- * have ended, each map must equal a list at the bucket's level.
+ * Clients that watch a key, or a prefix with or without bounds, and apply their events to a map.
+ * They pause at random, and go to another node at random or when theirs fails. Each event goes into
+ * the history as a read, and so does each key that a reset no longer shows. Once the faults have
+ * ended, each map must equal a list at the bucket's level.
  */
 import assert from 'node:assert/strict'
 import { keyText } from '../../../src/base/bytes.ts'
@@ -13,7 +14,7 @@ import type { WatcherEvent } from '../../../src/cluster/watch/watcher.ts'
 import { type Watch, Watchers } from '../../../src/cluster/watch/watchers.ts'
 import { ThreadLimits } from '../../../src/config.ts'
 import type { ClusterMember } from '../../../src/member/member.ts'
-import type { ReadResponse } from '../../../src/model/requests.ts'
+import type { BoundOptions, ReadResponse } from '../../../src/model/requests.ts'
 import { toBytes } from '../../support/bytes.ts'
 import { acksAt } from './checkers/acks.ts'
 import { HistoryViolation } from './checkers/history.ts'
@@ -21,6 +22,8 @@ import type { ClusterSim } from './cluster-sim.ts'
 import type { SimNode } from './sim-node.ts'
 
 type Connection = { readonly at: SimNode; readonly member: ClusterMember; watch: Watch | undefined }
+
+type Bounds = Partial<Record<keyof BoundOptions, string>>
 
 const tickMs = 100
 /** A lost notification is found within seconds, and a reset may have to wait for the one before. */
@@ -31,6 +34,14 @@ const decoder = new TextDecoder()
 
 const stateOf = ({ values, etag }: ReadResponse): string | undefined => keyStateOf(etag, values.length)
 
+/** What a complete list says of a key that it lacks. */
+const absent: ReadResponse = {
+  values: [],
+  etag: undefined,
+  context: undefined,
+  receipt: { acks: 1, replicas: 1, degraded: false, durable: true, epoch: 0 },
+}
+
 class SimWatcher {
   readonly name: string
   readonly key: string
@@ -38,6 +49,9 @@ class SimWatcher {
   readonly shown = new Map<string, ReadResponse>()
   connection: Connection | undefined
   isReady = false
+  readonly #bounds: Bounds = {}
+  /** A restless watcher begins many lists during the faults. */
+  readonly #isRestless: boolean
   readonly #sim: ClusterSim
   readonly #random: SeededRandom
   readonly #keys: WatchedKeys
@@ -53,17 +67,31 @@ class SimWatcher {
     this.#random = new SeededRandom(`${sim.options.seed} ${name}`)
     const key = this.#random.pick(sim.keys)
     this.isPrefix = this.#random.chance(3, 4)
-    this.key = this.isPrefix ? this.#random.pick(['', '', key.slice(0, 3), key.slice(0, -1)]) : key
+    const tag = key.slice(0, key.indexOf('}') + 1)
+    const hasBounds = this.isPrefix && tag !== '' && this.#random.chance(1, 2)
+    const prefix = hasBounds ? tag : this.#random.pick(['', '', key.slice(0, 3), key.slice(0, -1)])
+    this.key = this.isPrefix ? prefix : key
+    const ofTag = sim.keys.filter((each) => each.startsWith(tag))
+    const [low, high] = [key, this.#random.pick(ofTag)].sort() as [string, string]
+    const choices = [{ gte: low }, { lt: high }, { gt: low, lte: high }, { gte: low, lte: high }]
+    if (hasBounds) this.#bounds = this.#random.pick<Bounds>(choices)
+    this.#isRestless = this.#random.chance(1, 2)
     this.#keys = new WatchedKeys(this.isPrefix ? undefined : toBytes(key))
   }
 
   covers(key: string): boolean {
-    return this.isPrefix ? key.startsWith(this.key) : key === this.key
+    if (!this.isPrefix) return key === this.key
+    const { gt = '', gte = key, lt = `${key}\0`, lte = key } = this.#bounds
+    return key.startsWith(this.key) && key > gt && key >= gte && key < lt && key <= lte
   }
 
   tick(): void {
     const { connection } = this
-    if (connection?.at.isUp && connection.at.node === connection.member) return
+    if (connection?.at.isUp && connection.at.node === connection.member) {
+      const leaves = this.#isRestless && this.isReady && !this.#sim.isHealed && !connection.at.isPaused
+      if (!leaves) return
+      connection.at.act(() => connection.watch?.close())
+    }
     this.isReady = false
     const serving = this.#sim.nodes.filter((node) => node.isUp && node.node.bucket(this.#sim.bucket.id) !== undefined)
     this.connection = undefined
@@ -75,8 +103,10 @@ class SimWatcher {
     const connection: Connection = { at, member: at.node, watch: undefined }
     this.connection = connection
     this.#connectedMs = events.nowMs
+    const texts = Object.entries({ [this.isPrefix ? 'prefix' : 'key']: this.key, ...this.#bounds })
+    const selection = Object.fromEntries(texts.map(([name, text]) => [name, toBytes(text)]))
     at.act((member) => {
-      connection.watch = this.#hubOf(at).watch(member.bucket(bucket.id)!, toBytes(this.key), this.isPrefix, {
+      connection.watch = this.#hubOf(at).watch(member.bucket(bucket.id)!, selection, {
         take: (event) => this.#take(connection, event),
         fail: (error) => {
           const isOfDamage = damageCodes.has(error.code) && this.#sim.victimId !== undefined
@@ -92,6 +122,7 @@ class SimWatcher {
     if (event.type !== 'change') this.isReady = event.type === 'ready' && !event.isDegraded
     else this.#record(at, event.key, event.response)
     for (const { key, found } of this.#keys.take(event.type === 'change' ? changeOf(event) : event)) {
+      if (event.type === 'ready' && !event.isDegraded) this.#record(at, keyText(key), absent)
       if (found === undefined) this.shown.delete(keyText(key))
       else this.shown.set(keyText(key), found as ReadResponse)
     }
@@ -154,7 +185,7 @@ export class SimWatchers {
 
   constructor(sim: ClusterSim) {
     this.#sim = sim
-    this.#bytesMax = new SeededRandom(`${sim.options.seed} watchers`).pick([ThreadLimits.watchBytesMax, 20_000])
+    this.#bytesMax = new SeededRandom(`${sim.options.seed} watchers`).pick([ThreadLimits.watchBytesMax, 25_000])
   }
 
   begin(count: number): void {

@@ -33,7 +33,7 @@ export const watchRoute: Route = {
   method: 'GET',
   path: '/v1/watch/{bucket}',
   access: 'read',
-  summary: 'Streams the state of a key, or of all keys with a prefix, and then each change',
+  summary: 'Streams the state of a key, or of the keys with a prefix and within bounds, and then each change',
   query: parametersOf('watch'),
   responses: {
     200: {
@@ -46,17 +46,14 @@ export const watchRoute: Route = {
   errors: readErrors,
   handle(request, { params, query }) {
     const bucket = findBucket(request.httpContext, params.bucket)
-    if (query.key !== undefined && query.prefix !== undefined)
-      throw new SunwiseError('BAD_REQUEST', 'The request has both ?key= and ?prefix=; give one of them')
     // The stream takes the socket over, and would close it when the rest of a body arrives.
     if (request.hasBody) throw new SunwiseError('BAD_REQUEST', 'A watch takes no body')
     if (request.failWithoutQuorum()) return
     // Without `X-Accel-Buffering`, nginx would buffer the response and so delay the events.
     const headers = ['Content-Type', eventsType, 'X-Accel-Buffering', 'no']
     if (request.method === 'HEAD') return request.respond(200, headers, undefined)
-    const key = query.key ?? query.prefix ?? new Uint8Array(0)
     const stream = new WatchStream(request, bucket.name, query, (consumer) =>
-      request.httpContext.services.watchers.watch(bucket, key, query.key === undefined, consumer),
+      request.httpContext.services.watchers.watch(bucket, query, consumer),
     )
     stream.begin(request.stream(headers, stream))
   },
