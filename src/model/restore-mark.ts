@@ -7,6 +7,9 @@ import { SunwiseError } from '../base/errors.ts'
 
 export const restoreMarkBucket = 'sunwise-unfinished-restore'
 
+/** The settings of the mark if an earlier restore has finished, so that the store has had its users. */
+export const markOfRepeat = { conflict: 'lww' } as const
+
 export const clearRestoreMarkCommand = `sunwise bucket delete ${restoreMarkBucket} --yes`
 
 export const hasRestoreMark = (buckets: readonly { readonly name?: unknown }[]): boolean =>

@@ -110,12 +110,12 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'remembers a removed node for which cluster version 1 keeps no tombstones',
-    patch: { file: forgetter, find: '...overdue, ...unprotected', replace: '...overdue' },
+    patch: { file: forgetter, find: ' || isDown(nodeId)', replace: '' },
     test: removal('cluster version 1 forgets a node that is down, until an operator accepts its data'),
   },
   {
     name: 'accepts the data of a node that an earlier release has removed',
-    patch: { file: forgetter, find: ' || this.#listedSinceStart(topology).includes(nodeId)', replace: '' },
+    patch: { file: forgetter, find: "'unknown' || this.#outdated.has(nodeId)", replace: "'unknown'" },
     test: removal('the data of one that an earlier release has removed waits, even if all start together'),
   },
   {

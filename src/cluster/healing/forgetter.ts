@@ -4,11 +4,10 @@
  * then gets the time that it needs.
  *
  * Cluster version 1 keeps no tombstones for a removed node, and does not record when it left. Its
- * data is then safe only right after its removal. So the driver forgets it as soon as it is down.
- * And any node forgets those that were listed before it started, and refuses their data until then,
- * because an earlier release may have removed them a year ago.
+ * data is then safe only right after its removal. So it is **outdated** as soon as it is down, or if
+ * it was listed before this node started. Every node refuses and forgets the outdated ones, because
+ * the driver may run a release that does neither.
  */
-
 import type { Reachability } from '../membership/reachability.ts'
 import { awaitedNodesOf, keepsTombstonesForRemoved, standingOf } from '../topology/former-members.ts'
 import { forget, noteDown } from '../topology/removals.ts'
@@ -16,37 +15,37 @@ import { isRefusal, type Topology, type TopologyRefusal } from '../topology/topo
 
 export class Forgetter {
   readonly #reachability: Pick<Reachability, 'isAlive' | 'isSuspect'>
-  /** The removed nodes of the stored topology, if they may have old data. */
-  #listedAtStart: readonly string[]
+  #outdated: ReadonlySet<string>
 
   constructor(reachability: Pick<Reachability, 'isAlive' | 'isSuspect'>, stored: Topology | undefined) {
     this.#reachability = reachability
-    this.#listedAtStart = stored === undefined || keepsTombstonesForRemoved(stored) ? [] : stored.removed
+    this.#outdated = new Set(stored === undefined || keepsTombstonesForRemoved(stored) ? [] : stored.removed)
   }
 
   /** Whether the tombstones that defeat the data of a node may be gone. */
   refusesDataOf(topology: Topology, nodeId: string): boolean {
-    return standingOf(topology, nodeId) === 'unknown' || this.#listedSinceStart(topology).includes(nodeId)
+    return standingOf(topology, nodeId) === 'unknown' || this.#outdated.has(nodeId)
+  }
+
+  /** Call this at each tick. A node that was off the list returns to it only if an operator accepts its data. */
+  observe(topology: Topology): void {
+    const unprotected = keepsTombstonesForRemoved(topology) ? [] : topology.removed
+    if (unprotected.length + this.#outdated.size === 0) return
+    const reachability = this.#reachability
+    // One missed probe must not end the hand-over of a node that has just left.
+    const isDown = (nodeId: string): boolean => !reachability.isAlive(nodeId) && !reachability.isSuspect(nodeId)
+    this.#outdated = new Set(unprotected.filter((nodeId) => this.#outdated.has(nodeId) || isDown(nodeId)))
   }
 
   /** Returns the next topology, or NO_CHANGE if nothing is due. `nowMs` is the store time. */
   next(topology: Topology, nowMs: number, isDriver: boolean): Topology | TopologyRefusal {
-    const old = this.#listedSinceStart(topology)
-    if (!isDriver) return forget(topology, old)
-    const reachability = this.#reachability
-    const isAlive = (nodeId: string): boolean => reachability.isAlive(nodeId)
-    const overdue = [...awaitedNodesOf(topology)].flatMap(([nodeId, untilMs]) => (nowMs >= untilMs ? nodeId : []))
-    // One missed probe must not end the hand-over of a node that has just left.
-    const unprotected = keepsTombstonesForRemoved(topology)
-      ? []
-      : topology.removed.filter((nodeId) => !reachability.isSuspect(nodeId))
-    const after = forget(topology, [...old, ...[...overdue, ...unprotected].filter((nodeId) => !isAlive(nodeId))])
+    const outdated = topology.removed.filter((nodeId) => this.#outdated.has(nodeId))
+    if (outdated.length > 0 || !isDriver) return forget(topology, outdated)
+    const isAlive = (nodeId: string): boolean => this.#reachability.isAlive(nodeId)
+    const overdue = [...awaitedNodesOf(topology)].flatMap(([nodeId, untilMs]) =>
+      nowMs >= untilMs && !isAlive(nodeId) ? nodeId : [],
+    )
+    const after = forget(topology, overdue)
     return isRefusal(after) ? noteDown(topology, nowMs, isAlive) : after
-  }
-
-  /** A node that was off the list meanwhile is on it again because an operator has accepted its data. */
-  #listedSinceStart({ removed }: Topology): readonly string[] {
-    if (this.#listedAtStart.length > 0) this.#listedAtStart = this.#listedAtStart.filter((id) => removed.includes(id))
-    return this.#listedAtStart
   }
 }

@@ -108,6 +108,7 @@ export class Healer {
     const { self, pauses } = this.#options
     const elapsedMs = pauses.awakeMs - this.#countedMs
     const topology = this.#options.topology()
+    this.#options.forgetter.observe(topology)
     if (elapsedMs < stepMs && topology.members === this.#members) return
     this.#countedMs = pauses.awakeMs
     this.#members = topology.members

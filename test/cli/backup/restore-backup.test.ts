@@ -124,6 +124,8 @@ test('A restore brings back settings, siblings, expiry and users, and can be rep
   await fresh.store.put('empty', 'changed')
   await fresh.store.deleteBucket('carts')
   await fresh.http.admin('DELETE', 'users/shop')
+  const whole = readFileSync(join(backups, 'backup-000001/backup.sunwise'))
+  assert.match((await sunwise('backup restore - --overwrite', whole.subarray(0, -40), fresh.env)).errors, /incomplete/)
   assert.match((await succeed(`${restore} --number 1 --overwrite`, '', fresh.env)).errors, /left out user shop/)
   await fresh.store.deleteBucket('carts')
   await fresh.store.put('empty', 'changed')

@@ -116,8 +116,13 @@ test('Removed nodes: a second removal by force ends the day, and the data then w
   assert.deepEqual(cluster.present, written)
 })
 
-test('Removed nodes: cluster version 1 forgets a node that is down, until an operator accepts its data (slow)', () => {
+test('Removed nodes: cluster version 1 forgets a node that is down, until an operator accepts its data (slow)', (t) => {
   using cluster = new RemovalCluster('version 1', 3, 1)
+  // During an upgrade, the driver may run a release that forgets no removed node.
+  const { next } = Forgetter.prototype
+  t.mock.method(Forgetter.prototype, 'next', function (this: Forgetter, ...inputs: Parameters<typeof next>) {
+    return inputs[2] ? refusal('NO_CHANGE', '') : next.apply(this, inputs)
+  })
   cluster.stopWithOwnWrites()
   cluster.remove([cluster.last])
   cluster.deleteAndWait()
@@ -132,6 +137,7 @@ test('Removed nodes: cluster version 1 forgets a node that is down, until an ope
 test('Removed nodes: the data of one that an earlier release has removed waits, even if all start together (slow)', (t) => {
   using cluster = new RemovalCluster('earlier release', 3, 1)
   const neverForgets = t.mock.method(Forgetter.prototype, 'next', () => refusal('NO_CHANGE', ''))
+  const neverLooks = t.mock.method(Forgetter.prototype, 'observe', () => {})
   cluster.stopWithOwnWrites()
   cluster.remove([cluster.last])
   cluster.deleteAndWait()
@@ -140,7 +146,7 @@ test('Removed nodes: the data of one that an earlier release has removed waits, 
   // The data must be refused even before the cluster has decided to forget the node.
   cluster.pass(10_000)
   assert.deepEqual([cluster.present, cluster.standingOf(cluster.last)], [[], 'removed'])
-  neverForgets.mock.restore()
+  for (const { mock } of [neverForgets, neverLooks]) mock.restore()
   cluster.until('it waits', () => cluster.last.state === 'forgotten')
   cluster.remove([cluster.last])
   cluster.until('it has handed over its data', () => cluster.last.state === 'removed')
