@@ -58,8 +58,9 @@ export function vote<Value>(
       response: { type: 'promised', ballot, accepted },
     }
   }
+  const isRepeat = accepted !== undefined && comparePaxosBallots(ballot, accepted.ballot) === 0
   return {
-    state: { promised: ballot, accepted: { ballot, value: request.value } },
+    state: isRepeat ? state : { promised: ballot, accepted: { ballot, value: request.value } },
     response: { type: 'accepted', ballot },
   }
 }

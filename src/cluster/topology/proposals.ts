@@ -4,7 +4,8 @@
  *
  *   ballot     stored before it is used, because after a restart it must not be reused for another
  *              value
- *   no response  the request is repeated. After several times a new ballot starts
+ *   no response  the request is repeated. After several times a new ballot starts, which waits twice
+ *              as long. Otherwise voters with slow disks would never respond in time
  *   rejected   another proposer used a higher ballot. A new ballot starts after a random pause,
  *              which gets longer each time. So two proposers cannot livelock
  *   decided    if the new epoch names the change, the change is made. If it does not, the change is
@@ -31,7 +32,7 @@ export const topologyChangesPendingMax = 64
 export type ProposalParameters = {
   /**
    * A voter that has not responded is queried again after this time, with 50% jitter. After
-   * `resendsMax` repetitions a new ballot starts.
+   * `resendsMax` repetitions the second ballot starts.
    */
   readonly resendMs: number
   readonly resendsMax: number
@@ -107,6 +108,8 @@ type Proposal = {
   isOut: boolean
   nextMs: number
   resends: number
+  /** The repetitions after which a new ballot starts. */
+  resendsMax: number
   rejections: number
 }
 
@@ -204,6 +207,7 @@ export class Proposals {
       isOut: false,
       nextMs: this.#nowMs,
       resends: 0,
+      resendsMax: this.#options.parameters.resendsMax,
       rejections: 0,
     }
     this.#begin(this.#proposal)
@@ -221,7 +225,7 @@ export class Proposals {
       if (this.#proposal !== proposal) return
       proposal.nextMs = this.#nowMs + this.#jittered(parameters.resendMs)
       if (error === undefined) this.#sendRequest(proposal)
-      else proposal.resends = parameters.resendsMax
+      else proposal.resends = Number.POSITIVE_INFINITY
     })
   }
 
@@ -238,10 +242,11 @@ export class Proposals {
   #retry(): void {
     const proposal = this.#proposal
     if (proposal === undefined || proposal.isStoring || this.#nowMs < proposal.nextMs) return
-    const { proposer, resends } = proposal
-    const { resendMs, resendsMax } = this.#options.parameters
+    const { proposer, resends, resendsMax } = proposal
+    const { resendMs } = this.#options.parameters
     // The value was decided, but storing it failed. Try again.
     if (proposer.decision !== undefined) return this.#options.decided(proposer.decision)
+    if (resends === resendsMax) proposal.resendsMax *= 2
     if (proposer.request === undefined || resends >= resendsMax) return this.#begin(proposal)
     proposal.resends++
     proposal.nextMs = this.#nowMs + this.#jittered(resendMs)

@@ -48,7 +48,8 @@ export class TopologyLogVoter {
   request(request: TopologyLogRequest, respond: (response: TopologyLogResponse) => void): void {
     const { state, response } = vote(this.#state, request)
     if (response.type === 'refused' || state === this.#durable) return respond(response)
-    if (this.#saves >= savesMax) return
+    // A repeat gets its response from the save that is running. Another would only queue at the disk.
+    if (this.#saves >= (state === this.#state ? 1 : savesMax)) return
     const { promised } = this.#state
     assert(
       promised === undefined || comparePaxosBallots(state.promised!, promised) >= 0,

@@ -8,10 +8,11 @@ import type { Router } from '../../../../src/buckets/router.ts'
 import { readSet } from '../../../../src/cluster/topology/replica-sets.ts'
 import type { Topology } from '../../../../src/cluster/topology/topology.ts'
 import { ClusterLimits } from '../../../../src/config.ts'
-import { decodeSet } from '../../../../src/engine/storage/portable-record.ts'
+import { decodeSet, encodeSet } from '../../../../src/engine/storage/portable-record.ts'
 import type { TopologyBucket } from '../../../../src/model/bucket-shape.ts'
 import type { Receipt, ResolvedBucket } from '../../../../src/model/requests.ts'
 import { ActorRegistry } from '../../../../src/model/versions/actor-registry.ts'
+import { joinVectors, type Vector, type VersionSet } from '../../../../src/model/versions/version-set.ts'
 import { type Clocks, History } from '../checkers/history.ts'
 import { Observer, offsetsOf, partitionOf } from '../checkers/observer.ts'
 import { MergingWorkload, mergingKeys, quietMergingKeys } from '../merging/merging-workload.ts'
@@ -29,6 +30,9 @@ const clientFeatures: readonly Feature[] = ['levels', 'blindWrites', 'batches', 
 const burstMs = 500
 /** One in this many quiet keys is never deleted. */
 const keptOneIn = 3
+
+const dotsOf = ({ versions }: VersionSet): Vector =>
+  versions.reduce<Vector>((vector, { actor, counter }) => joinVectors(vector, [{ actor, counter }]), [])
 
 export class BucketClients implements WorkloadHost {
   readonly #cluster: UnattendedCluster
@@ -114,7 +118,9 @@ export class BucketClients implements WorkloadHost {
       const set = decodeSet(bytes, 0, bytes.length, actors.indexOf)
       assert.ok(typeof set !== 'string')
       // Replicas purge a tombstone at different times.
-      return set.versions.every(({ tombstone }) => tombstone) ? 'deleted' : Buffer.from(bytes).toString('hex')
+      if (set.versions.every(({ tombstone }) => tombstone)) return 'deleted'
+      // One replica may remember the dot of a proposal that reached no other, and was replaced.
+      return Buffer.from(encodeSet({ ...set, vector: dotsOf(set) }, actors)).toString('hex')
     }
     for (const key of this.keys) {
       const replicas = this.replicasOf(key)

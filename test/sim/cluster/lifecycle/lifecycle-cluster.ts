@@ -67,7 +67,7 @@ export class LifecycleNode implements SimHost {
       founds: undefined,
       seeds: [],
       acceptor: acceptorOf(name),
-      commitMsMax: 20,
+      commitMsMax: cluster.commitMsMax,
       durability: 'sync',
       sliceBytesMin: undefined,
       hasMoreMemory: false,
@@ -219,6 +219,8 @@ export class LifecycleCluster implements Disposable {
   readonly nodes: LifecycleNode[] = []
   /** The latest epoch that any node has used. */
   topology: Topology | undefined
+  /** The longest time of a commit to the catalog of new nodes. */
+  commitMsMax = 20
   /** The cluster versions that new nodes support. */
   build = supportedVersions
   /** Whether the test founds several clusters on purpose. */

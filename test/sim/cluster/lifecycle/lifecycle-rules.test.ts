@@ -376,3 +376,18 @@ test('A member that gets an epoch while it seems isolated refuses writes with th
   assert.equal(cluster.wait(node.put('key', old)).error?.code, 'NOT_READY')
   assert.ifError(cluster.wait(node.put('key')).error)
 })
+
+test('A change is decided although each vote takes longer than a proposer first waits (slow)', () => {
+  using cluster = new LifecycleCluster('slow votes')
+  cluster.commitMsMax = 2500
+  const [first] = cluster.found(3) as Three
+  for (let count = 0; count < 3; count++) {
+    const reply = first.request((done) =>
+      first.sim.node.change(
+        (before) => nextOf(before, {}),
+        ({ type }) => done(undefined, type),
+      ),
+    )
+    assert.equal(cluster.wait(reply).result, 'decided')
+  }
+})
