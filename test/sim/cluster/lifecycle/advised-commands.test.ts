@@ -53,6 +53,8 @@ const followedElsewhere = [
   /run "sunwise cluster upgrade" after each/,
   // test/process/operations/redis-bucket.test.ts
   /Run "sunwise cluster upgrade" first/,
+  // test/process/operations/previous-release.test.ts
+  /too old to count keys/,
   // test/process/cluster/healing.test.ts
   /end this warning with "sunwise cluster remove/,
 ]
