@@ -175,6 +175,7 @@ class InProcessStore extends LocalBucket implements Store<SyncReads> {
   readonly #embedded: EmbeddedStore
   readonly #state: StoreState<LocalTransport>
 
+  /** @internal Use `open` instead. */
   constructor(embedded: EmbeddedStore) {
     const transportOf = (name: string, trace?: CallTrace) => new LocalTransport(embedded, name, trace)
     const state = { transportOf, timeoutMs: undefined, updates: new Updates(), queues: new StoreQueues() }
