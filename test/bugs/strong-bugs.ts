@@ -195,12 +195,12 @@ export const bugs: readonly Bug[] = [
   {
     name: 'takes the ETag base of a restore from the backup alone',
     patch: { file: etagBase, find: '1000 * Math.floor(wallMs)', replace: '0' },
-    test: restoreTest('tokens exceed those since the backup, of an earlier restore, and of a restored store (slow)'),
+    test: restoreTest('tokens exceed those since the backup, of an earlier restore, and of a restored store'),
   },
   {
     name: 'takes the ETag base of a restore from the clock alone',
     patch: { file: etagBase, find: 'timeUs > backedUp', replace: 'true' },
-    test: restoreTest('a clock that is behind does not lower the tokens of the backed-up store (slow)'),
+    test: restoreTest('a clock that is behind does not lower the tokens of the backed-up store'),
   },
   {
     name: 'begins no stage with a new ETag base',
