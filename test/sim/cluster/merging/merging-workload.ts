@@ -229,7 +229,8 @@ export class MergingWorkload {
 
   /** Returns the site of which a majority has responded, if any. */
   #siteOf(at: SimNode, level: QuorumLevel | undefined, receipt: Receipt | undefined): string | undefined {
-    return level === 'one' || receipt?.degraded ? undefined : this.#sim.sites.of(at.name)
+    const { sites } = this.#sim
+    return level === 'one' || receipt?.degraded ? undefined : (sites.countedAt(at) ?? sites.of(at.name))
   }
 
   #write(
