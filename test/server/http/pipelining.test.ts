@@ -115,6 +115,8 @@ async function assertRunInGroups({ router, port }: Harness, groups: readonly str
   socket.write(groups.flat().join(''))
   for (const { length } of groups) {
     await until('the next requests run', () => router.held.length >= length)
+    // On a busy machine the connection's turn may have ended, before it has read the request that must wait.
+    for (let turns = groups.flat().length; turns > 0; turns--) await new Promise(setImmediate)
     assert.equal(router.held.length, length)
     for (const finish of router.held.splice(0)) finish()
   }
