@@ -9,8 +9,8 @@
  * - All replicas that responded have that record, and the partition has stayed in its stage.
  * - While the partition moves, they include a majority of its new replicas (available/reads.ts).
  * - In a strong bucket, the record is settled and chosen, by the rule of strong/strong-read.ts. A
- *   list has no terms, so its replicas are asked for their promises afterwards. Nor has it proofs,
- *   so a record of an earlier term is verified only if this node is one of those replicas.
+ *   list has no terms, so its replicas are asked for their promises afterwards. It has no proofs
+ *   either, so a record of an earlier term is verified only if this node is one of those replicas.
  *
  * The page names all other keys as `unverified`, also deleted ones, and the caller reads them.
  */

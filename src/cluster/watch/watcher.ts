@@ -8,7 +8,7 @@
  * The watcher subscribes before it reads anything, so that it misses no change in between. A
  * **reset** means that any key may have changed (engine/notifications/topic.ts). At each reset the
  * watcher lists its keys with their values, while it continues to handle notifications. It reads
- * only the keys for which the list cannot stand in for a read (listing.ts). A notification during
+ * only the keys whose listed value may differ from a read's (listing.ts). A notification during
  * the read of its key causes another read, because the first may have missed the change.
  *
  * The watcher stores no values, except those of one page. While its consumer is paused, it collects

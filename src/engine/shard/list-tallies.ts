@@ -42,7 +42,7 @@ export class ListTallies {
     return this.#entries.written
   }
 
-  /** Whether so many keys match that a pass beats a key order. One partition alone gives no sample. */
+  /** Whether so many keys match that a pass is faster than a key order. That needs several partitions to sample. */
   get isPassWorthwhile(): boolean {
     return this.#request.partitions.length > 1 && this.#passCredit > 0
   }

@@ -25,7 +25,7 @@ class Fixture {
   readonly counts = { reads: 0, lists: 0 }
   readonly watchers: Watchers
   delayMs = (): number => 1
-  /** Whether a list can stand in for the read of a key. */
+  /** Whether a listed value makes a read of its key unnecessary. */
   isVerified = (_key: string): boolean => true
   isDegraded = false
   isDeleted = false

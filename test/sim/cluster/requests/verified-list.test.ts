@@ -1,4 +1,4 @@
-/** The rules by which a watcher's list stands in for reads (src/buckets/verified-list.ts). */
+/** The rules by which a watcher uses listed values instead of reads (src/buckets/verified-list.ts). */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { keyText } from '../../../../src/base/bytes.ts'
