@@ -336,6 +336,17 @@ describe('the linearizability checker', () => {
     assert.equal(checkLinearizable(history, { stepsMax: 1000 }).kind, 'linearizable')
   })
 
+  it('needs few steps for a long chain of unknown transfers, if they also fit between earlier calls', () => {
+    const transfers = ['ab', 'ba', 'ac', 'ca', 'bc', 'cb'].map(([from, to]) => [add(-1, from), add(1, to)])
+    const historyWith = (last: string): Call[] => [
+      ...Array.from({ length: 48 }, (_, index) => call(0, 1, transfers[index % 6]!, unknown)),
+      ...Array.from({ length: 24 }, (_, index) => call(2 + 2 * index, 3 + 2 * index, transfers[index % 6]!, [{}, {}])),
+      call(100, 101, [get('a'), get('b'), get('c')], [{ value: '4' }, { value: '0' }, { value: last }]),
+    ]
+    assert.equal(checkLinearizable(historyWith('-4'), { stepsMax: 5000 }).kind, 'linearizable')
+    assert.notEqual(checkLinearizable(historyWith('-5'), { stepsMax: 5000 }).kind, 'linearizable')
+  })
+
   it('needs few steps for a slow write that must follow a much later one with a lower ETag', () => {
     const counted = Array.from({ length: 30 }, (_, index) => index + 1).flatMap((total) => [
       call(10 * total, 10 * total + 1, add(1, 'b'), unknown),

@@ -27,7 +27,7 @@ export type Verdict =
   | { readonly kind: 'violation' | 'undecided'; readonly keys: readonly string[]; readonly report: string }
 
 export type CheckOptions = {
-  /** How often the search may apply a call, for each group of keys. Default: 1,000,000 + 100 per call. */
+  /** How often each run of the search may apply a call, for each group of keys. Default: 1,000,000 + 100 per call. */
   readonly stepsMax?: number
 }
 
@@ -40,7 +40,8 @@ export function checkLinearizable(history: readonly Call[], options: CheckOption
     const report = findFallingETag(calls)
     if (report !== undefined) return { kind: 'violation', keys, report }
     const search = new Search(withEqualUnreadValues(calls), keys, options.stepsMax ?? 1_000_000 + 100 * calls.length)
-    const kind = search.run()
+    let kind: Verdict['kind'] = 'undecided'
+    for (const backtrack of backtracksPerDoubling) if (kind === 'undecided') kind = search.run(backtrack)
     if (kind === 'violation') return { kind, keys, report: search.report('No order explains these calls') }
     if (kind === 'undecided') undecided ??= { kind, keys, report: search.report('The search gave up at these calls') }
     steps += search.steps
@@ -260,8 +261,12 @@ type Branch = {
   priority: number
 }
 
-/** Number of earlier positions to revisit whenever the work on one position doubles. */
-const backtrackPerDoubling = 4
+/**
+ * Number of earlier positions to revisit whenever the work on one position doubles, for each run of
+ * the search. A high one soon leaves a dead end. If that run gives up, a low one stays with a position
+ * that needs a long chain of unknown calls, while such calls multiply the positions before it.
+ */
+const backtracksPerDoubling = [4, 0.5]
 
 type Attempt = { readonly select: (calls: readonly Entry[]) => readonly Entry[]; readonly ignoresExpiry: boolean }
 
@@ -286,7 +291,9 @@ class Search {
   readonly #readers: Readers
   readonly #lastWithLowerETag: readonly number[]
   readonly #stepsMax: number
+  readonly #start: Position
   #deepest: Position
+  #stepsEnd = 0
 
   constructor(calls: readonly Call[], keys: readonly string[], stepsMax: number) {
     this.#readers = new Readers(calls)
@@ -302,11 +309,13 @@ class Search {
     this.#lastWithLowerETag = lastWithLowerETag(this.#entries, keys)
     this.#keys = keys
     this.#stepsMax = stepsMax
-    this.#deepest = this.#admit({ state: {}, started: 0, open: [], optional: [], until: 0, placed: 0, last: undefined })
+    this.#start = this.#admit({ state: {}, started: 0, open: [], optional: [], until: 0, placed: 0, last: undefined })
+    this.#deepest = this.#start
   }
 
-  run(): Verdict['kind'] {
-    if (this.#deepest.open.length === 0) return 'linearizable'
+  run(backtrackPerDoubling: number): Verdict['kind'] {
+    if (this.#start.open.length === 0) return 'linearizable'
+    this.#stepsEnd = this.steps + this.#stepsMax
     const visited = new Visited()
     /** Sorted by priority, highest last. */
     const frontier: Branch[] = []
@@ -319,12 +328,12 @@ class Search {
       if (position.placed > this.#deepest.placed) this.#deepest = position
       enqueue({ position, successors: this.#successors(position), steps: 0, priority: 0 })
     }
-    visit(this.#deepest)
+    visit(this.#start)
     for (let branch = frontier.pop(); branch !== undefined; branch = frontier.pop()) {
       const before = this.steps
       const { value: next, done } = branch.successors.next()
       if (next?.open.length === 0) return 'linearizable'
-      if (this.steps > this.#stepsMax) return 'undecided'
+      if (this.steps > this.#stepsEnd) return 'undecided'
       // Successors cost too. Otherwise a position with many of them would starve deeper ones.
       branch.steps += this.steps - before
       if (!done) enqueue(branch)
@@ -431,7 +440,7 @@ class Search {
         firsts.set(isAlike ? entry.signatureIfPresent : entry.signature, entry)
       }
       for (const entry of firsts.values()) {
-        if (this.steps > this.#stepsMax) return
+        if (this.steps > this.#stepsEnd) return
         for (const state of this.#apply(position, entry)) {
           const optional = position.optional.filter((other) => other !== entry)
           if (!visited.add(this.#stateName(state), optional)) continue
