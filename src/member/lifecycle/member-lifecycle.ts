@@ -213,9 +213,11 @@ export class MemberLifecycle {
     }
   }
 
-  /** Founds a cluster for an operator, if most of the listed nodes agree. Fails with CONFLICT. */
+  /** Founds a cluster for an operator, if most of the listed nodes agree. Fails with CONFLICT or NOT_READY. */
   found(done: Callback<Topology>): void {
     const { record, clock } = this.#options
+    if (this.state === 'starting')
+      return done(new SunwiseError('NOT_READY', 'The node is still starting; try again'), undefined)
     const { clusterId } = record.cluster()
     // A node that stopped while joining a cluster already has that cluster's identity.
     if (this.member !== undefined || this.#admission === undefined || record.isJoining()) {

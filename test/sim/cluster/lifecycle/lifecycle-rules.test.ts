@@ -295,6 +295,12 @@ test('Members that all restart under new addresses find each other and agree on 
   }
 })
 
+test('A node that is still starting does not claim to be in a cluster', (t) => {
+  using cluster = new LifecycleCluster('starts')
+  t.mock.method(MemberLifecycle.prototype, 'start', () => {})
+  assert.equal(cluster.add({ join }).init().error?.code, 'NOT_READY')
+})
+
 test('A start ends even if the node fails while it looks for its duplicate (slow)', (t) => {
   using cluster = new LifecycleCluster('fails early')
   const node = cluster.found(1)[0]!
