@@ -75,8 +75,8 @@ function checkRange(options: ListRequestOptions): SunwiseError | undefined {
   const { prefix } = options
   if (prefix === undefined || slotOfTag(prefix, 0, prefix.length) < 0) {
     const message =
-      'Cannot list a range or in reverse: only keys with the same tag, a name in braces, are sorted. ' +
-      'Name them like "{user:42}:order:7", and list with a prefix that has the whole tag, like "{user:42}"'
+      'Cannot use bounds or reverse the order: only keys with the same tag, a name in braces, are sorted. ' +
+      'Name them like "{user:42}:order:7", and give a prefix that has the whole tag, like "{user:42}"'
     return new SunwiseError('BAD_REQUEST', message)
   }
   // The tag ends at the first "}" after the first "{".
@@ -87,7 +87,7 @@ function checkRange(options: ListRequestOptions): SunwiseError | undefined {
     if (bound.length > Limits.keyBytesMax) return checkKey(bound)
     // A bound without the tag would select all keys or none.
     if (bound.length >= tagEnd && equalBytes(bound, 0, prefix, 0, tagEnd)) continue
-    const message = `Cannot list with this ${name}: give a whole key, which begins with the prefix's tag`
+    const message = `Cannot use this ${name}: give a whole key, which begins with the prefix's tag`
     return new SunwiseError('BAD_KEY', message)
   }
   return undefined

@@ -53,6 +53,8 @@ function integerText(name: string, given: unknown, parse: typeof parseCounter, r
   if (given === undefined) return undefined
   const text = Number.isSafeInteger(given) ? String(given) : given
   if (typeof text === 'string' && parse(text) !== undefined) return text
+  if (Number.isInteger(given) && !Number.isSafeInteger(given))
+    throw new SunwiseError('BAD_REQUEST', `The ${name} of an increment is a number beyond 2^53. Send it as a string`)
   const shown = typeof given === 'string' ? given : JSON.stringify(given)
   throw new SunwiseError('BAD_REQUEST', `The ${name} of an increment is ${quote(shown)}; expected ${rule}`)
 }
