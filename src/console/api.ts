@@ -54,18 +54,21 @@ export async function request(method: string, path: string, options: RequestOpti
   }).catch(() => failUnreachable(method))
   if (response.ok || allow?.includes(response.status)) return response
   if (response.status === 401 && sent === credentials) sent?.onRefused()
-  throw await errorOf(response)
+  throw await errorOf(response, method)
 }
+
+const adviceAfter = (method: string): string =>
+  method === 'GET' ? '' : '. Check whether the change was made before you repeat it'
 
 function failUnreachable(method: string): never {
-  const advice = method === 'GET' ? '' : '. Check whether the change was made before you repeat it'
-  throw new ApiError(0, 'UNREACHABLE', `The node at ${location.host} did not respond${advice}`)
+  throw new ApiError(0, 'UNREACHABLE', `The node at ${location.host} did not respond${adviceAfter(method)}`)
 }
 
-export async function errorOf(response: Response): Promise<ApiError> {
+export async function errorOf(response: Response, method = 'GET'): Promise<ApiError> {
   // A proxy may respond with a page of its own.
   const problem = await response.json().catch(() => ({}))
-  const { code = 'UNREACHABLE', detail = `The request failed with status ${response.status}` } = problem
+  const { code = 'UNREACHABLE', detail = `The request failed with status ${response.status}${adviceAfter(method)}` } =
+    problem
   return new ApiError(response.status, code, detail)
 }
 

@@ -17,6 +17,8 @@ export type BrowserFixture = {
   readonly page: Page
   /** Opens a path of the console, such as `/#/keys`, and logs in. Default: as the admin. */
   readonly open: (path: string, login?: Login) => Promise<void>
+  /** Where the page may send requests, besides to the nodes. */
+  readonly origins: string[]
   /** What the page did wrong so far. A test that provokes faults removes them. */
   readonly faults: string[]
 }
@@ -42,9 +44,14 @@ export function browserTest(title: `${string} (nightly)`, body: (fixture: Browse
     sharedCluster ??= ConsoleCluster.start()
     sharedBrowser ??= launchBrowser()
     const [cluster, browser] = await Promise.all([sharedCluster, sharedBrowser])
-    await using context = await browser.newContext({ viewport: { width: 1280, height: 800 }, reducedMotion: 'reduce' })
+    await using context = await browser.newContext({
+      viewport: { width: 1280, height: 800 },
+      reducedMotion: 'reduce',
+      ignoreHTTPSErrors: true,
+    })
     context.setDefaultTimeout(waitLimitMs)
     const faults: string[] = []
+    const origins: string[] = []
     context.on('weberror', (error) => faults.push(`The page threw: ${error.error().stack}`))
     context.on('console', (message) => {
       if (message.text().includes('Content Security Policy')) faults.push(message.text())
@@ -55,7 +62,8 @@ export function browserTest(title: `${string} (nightly)`, body: (fixture: Browse
     })
     context.on('request', (request) => {
       const { origin } = new URL(request.url())
-      if (!cluster.nodes.some((node) => node.origin === origin)) faults.push(`The page requested ${request.url()}`)
+      if (![...cluster.nodes.map((node) => node.origin), ...origins].includes(origin))
+        faults.push(`The page requested ${request.url()}`)
     })
     const page = await context.newPage()
     const node = cluster.nodes[0]!
@@ -65,6 +73,7 @@ export function browserTest(title: `${string} (nightly)`, body: (fixture: Browse
         cluster,
         node,
         page,
+        origins,
         faults,
         open: (path, login = admin) => logIn(page, node.origin + path, login),
       })

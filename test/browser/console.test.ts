@@ -8,6 +8,7 @@ import './hostile-values.ts'
 import './foreign-pages.ts'
 import './keys.ts'
 import './administration.ts'
+import './shared-rules.ts'
 import './polling.ts'
 import './dev-link.ts'
 // Last, because it adds a node.

@@ -7,6 +7,8 @@ type Props = {
   /** The name of a button that shows only an icon. */
   label?: string
   type?: 'button' | 'submit'
+  /** Tells a form which of its buttons was used. */
+  value?: string
   isSmall?: boolean
   isBusy?: boolean
   disabled?: boolean

@@ -1,13 +1,14 @@
-import type { ComponentChildren } from 'preact'
+import type { ComponentChildren, RefObject } from 'preact'
 import { useId, useLayoutEffect, useRef } from 'preact/hooks'
-import { submitting, useAction } from '../state/requests.ts'
+import { discarding } from '../state/drafts.ts'
 import { Button } from './button.tsx'
-import { ErrorNotice } from './notice.tsx'
+import { Form, SubmitButton } from './form.tsx'
 
 type Props = {
   title: string
   /** The text of the main button. Without it, the dialog only informs. */
   submitLabel?: string | undefined
+  cancelLabel?: string
   isDangerous?: boolean
   isWide?: boolean
   canSubmit?: boolean
@@ -20,38 +21,50 @@ type Props = {
   children: ComponentChildren
 }
 
-/** A modal form, open for as long as it is rendered. The browser keeps the focus in it. */
-export function Dialog({ title, submitLabel, isDangerous, isWide, canSubmit = true, ...props }: Props) {
+/** Keeps a `dialog` element open for as long as it is rendered. The browser keeps the focus in it. */
+export function useModal(): RefObject<HTMLDialogElement | null> {
   const element = useRef<HTMLDialogElement>(null)
-  const titleId = useId()
-  const submit = useAction(() => props.onSubmit?.())
   useLayoutEffect(() => {
     const opener = document.activeElement as HTMLElement | null
     element.current?.showModal()
     return () => queueMicrotask(() => opener?.focus())
   }, [])
+  return element
+}
+
+/** A modal form. Escape asks before it discards what was typed. */
+export function Dialog({ title, submitLabel, cancelLabel, isDangerous, isWide, canSubmit = true, ...props }: Props) {
+  const element = useModal()
+  const titleId = useId()
+  const dismiss = discarding(props.onClose, element)
+  const onKeyDown = (event: KeyboardEvent): void => {
+    if (event.key !== 'Escape' || event.isComposing) return
+    event.preventDefault()
+    dismiss()
+  }
+  // The browser closes a dialog by itself too, as for the back gesture of a phone.
+  const onClosed = (): void => {
+    element.current!.showModal()
+    dismiss()
+  }
+  const buttons = (
+    <>
+      <Button onClick={props.onClose}>{cancelLabel ?? (submitLabel ? 'Cancel' : 'Close')}</Button>
+      {submitLabel && <SubmitButton kind={isDangerous ? 'danger' : 'primary'}>{submitLabel}</SubmitButton>}
+    </>
+  )
   return (
-    <dialog ref={element} class={isWide ? 'dialog wide' : 'dialog'} aria-labelledby={titleId} onClose={props.onClose}>
-      <form onSubmit={submitting(submit.run)}>
+    <dialog
+      ref={element}
+      class={isWide ? 'dialog wide' : 'dialog'}
+      aria-labelledby={titleId}
+      onKeyDown={onKeyDown}
+      onClose={onClosed}
+    >
+      <Form canSubmit={canSubmit} onSubmit={() => props.onSubmit?.()} buttons={buttons}>
         <h2 id={titleId}>{title}</h2>
-        <div class="dialog-body stack">
-          {props.children}
-          <ErrorNotice error={submit.error} />
-        </div>
-        <footer>
-          <Button onClick={props.onClose}>{submitLabel ? 'Cancel' : 'Close'}</Button>
-          {submitLabel && (
-            <Button
-              type="submit"
-              kind={isDangerous ? 'danger' : 'primary'}
-              isBusy={submit.isBusy}
-              disabled={!canSubmit}
-            >
-              {submitLabel}
-            </Button>
-          )}
-        </footer>
-      </form>
+        <div class="dialog-body stack">{props.children}</div>
+      </Form>
     </dialog>
   )
 }

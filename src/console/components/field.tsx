@@ -1,17 +1,40 @@
 import type { ComponentChildren, InputHTMLAttributes } from 'preact'
+import { useContext, useId, useLayoutEffect, useRef } from 'preact/hooks'
+import { sentence } from '../format.ts'
+import { FormContext } from './form.tsx'
 
-type Labelled = { label: string; hint?: string | undefined }
+type Labelled = {
+  label: string
+  hint?: string | undefined
+  /** What is wrong with the input. It is shown at once, and the form is not submitted. */
+  problem?: string | false | undefined
+}
 
-/** Labels an `input` or a `select`. */
-export function Field({ label, hint, children }: Labelled & { children: ComponentChildren }) {
+/** Labels an `input`, a `select` or a `textarea`, and shows its error. */
+export function Field({ label, hint, problem, children }: Labelled & { children: ComponentChildren }) {
+  const element = useRef<HTMLDivElement>(null)
+  const noteId = useId()
+  const { fieldError } = useContext(FormContext)
+  const error = problem || (fieldError?.label === label && fieldError.message)
+  useLayoutEffect(() => {
+    const control = element.current!.querySelector<HTMLInputElement>('input, select, textarea')!
+    control.setCustomValidity(problem || '')
+    control.setAttribute('aria-describedby', noteId)
+    control.ariaInvalid = error ? 'true' : null
+    if (error) element.current!.scrollIntoView({ block: 'nearest' })
+  }, [problem, error])
   return (
-    <div class="field">
+    <div ref={element} class="field" data-label={label}>
       {/* biome-ignore lint/a11y/noLabelWithoutControl: the control is the child */}
       <label>
         <span>{label}</span>
         {children}
       </label>
-      {hint && <small class="muted">{hint}</small>}
+      {(error || hint) && (
+        <small id={noteId} class={error ? 'field-error' : 'muted'} role={error ? 'alert' : undefined}>
+          {error ? sentence(error) : hint}
+        </small>
+      )}
     </div>
   )
 }
@@ -21,9 +44,9 @@ export const verbatim = { autocapitalize: 'off', spellcheck: false } as const
 
 type TextProps = Labelled & InputHTMLAttributes & { onText?(text: string): void }
 
-export function TextField({ label, hint, onText, ...attributes }: TextProps) {
+export function TextField({ label, hint, problem, onText, ...attributes }: TextProps) {
   return (
-    <Field label={label} hint={hint}>
+    <Field label={label} hint={hint} problem={problem}>
       <input {...attributes} onInput={({ currentTarget }) => onText?.(currentTarget.value)} />
     </Field>
   )

@@ -1,4 +1,5 @@
 import type { ComponentChildren } from 'preact'
+import { useLayoutEffect, useRef } from 'preact/hooks'
 import { sentence } from '../format.ts'
 import type { Tone } from './badge.tsx'
 import { Icon, type IconName } from './icon.tsx'
@@ -26,7 +27,14 @@ export function Notice({ tone = 'neutral', title, children }: Props) {
   )
 }
 
-/** Shows an error, if there is one. */
+/** Shows an error, if there is one, and scrolls it into view. */
 export function ErrorNotice({ error }: { error: Error | undefined }) {
-  return error ? <Notice tone="critical">{sentence(error.message)}</Notice> : null
+  const element = useRef<HTMLDivElement>(null)
+  useLayoutEffect(() => void element.current?.scrollIntoView({ block: 'nearest' }), [error])
+  if (error === undefined) return null
+  return (
+    <div ref={element} class="error">
+      <Notice tone="critical">{sentence(error.message)}</Notice>
+    </div>
+  )
 }

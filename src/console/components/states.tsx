@@ -1,9 +1,12 @@
 /** What a page or a card shows in place of its content. */
 import type { ComponentChildren } from 'preact'
-import { sentence } from '../format.ts'
+import { formatTime, sentence } from '../format.ts'
 import type { Load } from '../state/requests.ts'
+import { useShared } from '../state/shared.ts'
+import { isLost } from '../state/status.ts'
 import { Button } from './button.tsx'
 import { Icon, type IconName } from './icon.tsx'
+import { Notice } from './notice.tsx'
 
 type EmptyProps = { icon?: IconName; title: string; action?: ComponentChildren; children?: ComponentChildren }
 
@@ -39,8 +42,20 @@ export function Failed({ error, onRetry }: { error: Error; onRetry?: () => void 
   )
 }
 
-/** Shows the value of `useLoad`, or that it is loading, or why it failed. */
+/** Shows the value of `useLoad` and whether it is out of date, or that it is loading, or why it failed. */
 export function Loaded<Value>({ load, children }: { load: Load<Value>; children(value: Value): ComponentChildren }) {
-  if (load.value !== undefined) return <>{children(load.value)}</>
-  return load.error && !load.isLoading ? <Failed error={load.error} onRetry={load.reload} /> : <Loading />
+  const { value, error, atMs, reload } = load
+  // The frame of the page says so already.
+  const isSaid = useShared(isLost)
+  if (value === undefined) return error ? <Failed error={error} onRetry={reload} /> : <Loading />
+  return (
+    <>
+      {error && !isSaid && (
+        <Notice tone="warning" title={`You see the state of ${formatTime(atMs!)} UTC`}>
+          {sentence(error.message)}
+        </Notice>
+      )}
+      {children(value)}
+    </>
+  )
 }

@@ -1,6 +1,6 @@
 import type { ComponentChildren } from 'preact'
 import { useState } from 'preact/hooks'
-import { toast } from './toast.tsx'
+import { toast } from '../state/toasts.ts'
 
 /** `onDone` confirms a change with `text`, and calls the other two. */
 export type DialogProps = { onDone(text: string): void; onChanged(): void; onClose(): void }

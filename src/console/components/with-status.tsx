@@ -8,9 +8,9 @@ import { Failed, Loading } from './states.tsx'
 
 type Props = { children(status: ClusterStatus, history: ClusterHistory): ComponentChildren }
 
-/** Shows content that needs the status. The content fades while the status is out of date. */
+/** Shows content that needs the status. */
 export function WithStatus({ children }: Props) {
   const { status, history, error } = useShared(feed)
   if (status === undefined) return <Card isFlush>{error ? <Failed error={error} /> : <Loading />}</Card>
-  return <div class={error ? 'stack stale' : 'stack'}>{children(status, history)}</div>
+  return <div class="stack">{children(status, history)}</div>
 }

@@ -1,14 +1,16 @@
 import { useErrorBoundary, useLayoutEffect, useRef } from 'preact/hooks'
 import { Empty, Failed } from '../components/states.tsx'
 import { Toasts } from '../components/toast.tsx'
-import { useRoute } from '../state/router.ts'
+import { discards, useRoute } from '../state/router.ts'
 import type { SessionUser } from '../state/session.ts'
-import { watchStatus } from '../state/status.ts'
+import { useShared } from '../state/shared.ts'
+import { isLost, watchStatus } from '../state/status.ts'
+import { DiscardQuestion } from './discard-question.tsx'
 import { LostNode } from './lost-node.tsx'
 import { type ConsolePage, pages } from './pages.ts'
 import { Sidebar } from './sidebar.tsx'
 
-/** The frame around every page. */
+/** The frame around every page. The page fades while it is out of date. */
 export function Shell({ user }: { user: SessionUser }) {
   const route = useRoute()
   const page = pages.find(({ name }) => name === route.page)
@@ -25,8 +27,11 @@ export function Shell({ user }: { user: SessionUser }) {
       <Sidebar user={user} current={page} />
       <main ref={main} tabIndex={-1}>
         <LostNode />
-        <Content key={route.page} page={page} />
+        <div class={useShared(isLost) ? 'stale' : undefined}>
+          <Content key={`${route.page} ${useShared(discards)}`} page={page} />
+        </div>
       </main>
+      <DiscardQuestion />
       <Toasts />
     </div>
   )

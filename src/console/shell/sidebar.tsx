@@ -1,5 +1,6 @@
 import { Button } from '../components/button.tsx'
 import { Icon } from '../components/icon.tsx'
+import { discarding } from '../state/drafts.ts'
 import { linkTo } from '../state/router.ts'
 import { logOut, type SessionUser } from '../state/session.ts'
 import { useShared } from '../state/shared.ts'
@@ -36,7 +37,7 @@ export function Sidebar({ user, current }: { user: SessionUser; current: Console
           label={isDark ? 'Light theme' : 'Dark theme'}
           onClick={toggleTheme}
         />
-        {!user.isOpen && <Button kind="quiet" icon="logOut" label="Log out" onClick={() => logOut()} />}
+        {!user.isOpen && <Button kind="quiet" icon="logOut" label="Log out" onClick={discarding(logOut)} />}
       </div>
     </header>
   )

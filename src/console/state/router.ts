@@ -1,4 +1,5 @@
 /** The address of a view is in the fragment, as in `#/keys?bucket=carts&key=ada`. */
+import { hasDraft, mayDiscard } from './drafts.ts'
 import { Shared, useShared } from './shared.ts'
 
 export type PageRoute = { readonly page: string; readonly params: Readonly<Record<string, string | undefined>> }
@@ -9,7 +10,20 @@ function currentRoute(): PageRoute {
 }
 
 const route = new Shared(currentRoute())
-addEventListener('hashchange', () => route.set(currentRoute()))
+
+/** Counts the drafts that the user has discarded to open a view. The page starts afresh after each. */
+export const discards = new Shared(0)
+
+let shownHref = location.href
+addEventListener('hashchange', async () => {
+  if (hasDraft()) {
+    // The browser has moved on already, also for its back button.
+    if (!(await mayDiscard())) return history.pushState(null, '', shownHref)
+    discards.set(discards.value + 1)
+  }
+  shownHref = location.href
+  route.set(currentRoute())
+})
 
 export const useRoute = (): PageRoute => useShared(route)
 

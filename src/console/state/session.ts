@@ -4,6 +4,7 @@
  */
 import { type Role, roles } from '../../model/names.ts'
 import { ApiError, getJson, sendJson, setCredentials } from '../api.ts'
+import { hasDraft } from './drafts.ts'
 import { Shared } from './shared.ts'
 
 /** The response of `/v1/me`. A store without users is open, and its caller is an admin. */
@@ -17,7 +18,8 @@ export type SessionUser = {
 export type Session =
   | { readonly state: 'checking' }
   | { readonly state: 'failed'; readonly error: Error }
-  | { readonly state: 'loggedOut'; readonly reason?: string }
+  /** `user` is set if its page has a draft, which waits for the next login. */
+  | { readonly state: 'loggedOut'; readonly reason?: string | undefined; readonly user?: SessionUser | undefined }
   | { readonly state: 'loggedIn'; readonly user: SessionUser }
 
 export const session = new Shared<Session>({ state: 'checking' })
@@ -51,7 +53,7 @@ async function enter(authorization: string): Promise<void> {
 export function logOut(reason?: string): void {
   setCredentials(undefined)
   sessionStorage.removeItem(storageKey)
-  session.set({ state: 'loggedOut', ...(reason ? { reason } : {}) })
+  session.set({ state: 'loggedOut', reason, user: hasDraft() ? currentUser() : undefined })
 }
 
 /** Continues the session of this tab, or tries without one. */
@@ -64,7 +66,7 @@ export function resumeSession(): void {
 
 /** Returns the user. Pages are shown only while there is one. */
 export function currentUser(): SessionUser | undefined {
-  return session.value.state === 'loggedIn' ? session.value.user : undefined
+  return 'user' in session.value ? session.value.user : undefined
 }
 
 /** Returns whether to offer an action, in a bucket or the whole store. The node decides (`Caller.may`). */

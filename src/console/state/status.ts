@@ -2,6 +2,7 @@
 import type { ClusterStatus } from '../../cluster/status.ts'
 import { type ApiError, getJson } from '../api.ts'
 import { type ClusterHistory, extendHistory, sinceMsOf } from './history.ts'
+import { pause } from './requests.ts'
 import { Shared, useShared } from './shared.ts'
 
 const pollMs = 1000
@@ -20,6 +21,14 @@ export type Feed = {
 
 export const feed = new Shared<Feed>({ history: new Map() })
 
+/** Whether the node has stopped sending its status. All that a page shows is then out of date. */
+export const isLost = new Shared(false)
+feed.subscribe(() => {
+  const { status, error } = feed.value
+  const isNowLost = status !== undefined && error !== undefined
+  if (isNowLost !== isLost.value) isLost.set(isNowLost)
+})
+
 /** Returns the last status, or undefined before the first one. The component renders once a second. */
 export const useStatus = (): ClusterStatus | undefined => useShared(feed).status
 
@@ -35,18 +44,11 @@ async function poll(signal: AbortSignal): Promise<void> {
   }
 }
 
-function untilVisible(): Promise<unknown> {
-  return new Promise((resolve) => document.addEventListener('visibilitychange', resolve, { once: true }))
-}
-
 /** Starts to poll. Returns a function that stops it, and forgets what this user has seen. */
 export function watchStatus(): () => void {
   const controller = new AbortController()
   const loop = async (): Promise<void> => {
-    while (!controller.signal.aborted) {
-      if (document.hidden) await untilVisible()
-      else await Promise.all([poll(controller.signal), new Promise((resolve) => setTimeout(resolve, pollMs))])
-    }
+    while (!controller.signal.aborted) await Promise.all([poll(controller.signal), pause(pollMs)])
   }
   void loop()
   return () => {

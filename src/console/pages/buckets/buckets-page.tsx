@@ -20,7 +20,7 @@ import { GuaranteeList } from './guarantee-list.tsx'
 import { type BucketJson, sizeLimitsOf } from './guarantees.ts'
 
 export function BucketsPage() {
-  const buckets = useLoad(listBuckets, [])
+  const buckets = useLoad(listBuckets, [], { isLive: true })
   const [dialog, open] = useDialog(buckets.reload)
   const create = may('admin') && (
     <Button kind="primary" icon="plus" onClick={() => open((props) => <BucketDialog {...props} />)}>

@@ -3,9 +3,11 @@ import type { ComponentChildren } from 'preact'
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks'
 import { Button } from '../../components/button.tsx'
 import { Field, TextField } from '../../components/field.tsx'
+import { Form, SubmitButton } from '../../components/form.tsx'
 import { ErrorNotice, Notice } from '../../components/notice.tsx'
 import { formatBytes, formatDateTime } from '../../format.ts'
-import { submitting, useAction } from '../../state/requests.ts'
+import { discarding } from '../../state/drafts.ts'
+import { useAction } from '../../state/requests.ts'
 import { sizeLimitsOf } from '../buckets/guarantees.ts'
 import type { Bytes } from './bytes.ts'
 import { draftOf, editableBytesMax, editFormatsOf, type Format, parseDraft } from './formats.ts'
@@ -74,7 +76,7 @@ export function ValueForm({ target, version, base, submitLabel, toBytes, childre
     if (expiry === 'never') return 'none'
     return isNew ? '' : undefined
   }
-  const save = useAction(async () => {
+  const save = async (): Promise<void> => {
     const bytes = toBytes()
     if (typeof bytes === 'string') throw new Error(bytes)
     const value = { ...base, bytes, contentType: contentType.trim(), ttl: chosenTtl() }
@@ -85,18 +87,19 @@ export function ValueForm({ target, version, base, submitLabel, toBytes, childre
       markChanged()
       throw new Error('The value was not saved, because the key has changed')
     }
-  })
-  const submit = submitting(save.run)
+  }
   const kept = isNew
     ? target.bucket.ttl && `After ${target.bucket.ttl}, as the bucket says`
     : base.expiresAtMs && formatDateTime(base.expiresAtMs)
   const effect = overwrites ? 'Saving overwrites that write.' : 'Saving keeps that write, as a sibling of yours.'
+  const buttons = (
+    <>
+      <SubmitButton kind={overwrites ? 'danger' : 'primary'}>{overwrites ? 'Overwrite' : submitLabel}</SubmitButton>
+      {on.onCancel && <Button onClick={discarding(on.onCancel)}>Cancel</Button>}
+    </>
+  )
   return (
-    <form
-      class="stack"
-      onSubmit={submit}
-      onKeyDown={(event) => event.key === 'Enter' && (event.ctrlKey || event.metaKey) && submit(event)}
-    >
+    <Form class="stack" onSubmit={save} buttons={buttons}>
       {children}
       <div class="fields">
         <TextField
@@ -127,14 +130,7 @@ export function ValueForm({ target, version, base, submitLabel, toBytes, childre
           </Notice>
         )}
       </div>
-      <ErrorNotice error={save.error} />
-      <div class="row">
-        <Button type="submit" kind={overwrites ? 'danger' : 'primary'} isBusy={save.isBusy}>
-          {overwrites ? 'Overwrite' : submitLabel}
-        </Button>
-        {on.onCancel && <Button onClick={on.onCancel}>Cancel</Button>}
-      </div>
-    </form>
+    </Form>
   )
 }
 

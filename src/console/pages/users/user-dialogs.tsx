@@ -7,11 +7,11 @@ import { Button } from '../../components/button.tsx'
 import { Dialog } from '../../components/dialog.tsx'
 import { Field, TextField } from '../../components/field.tsx'
 import { ErrorNotice, Notice } from '../../components/notice.tsx'
-import { toast } from '../../components/toast.tsx'
 import type { DialogProps } from '../../components/use-dialog.ts'
 import { plural } from '../../format.ts'
 import { useAction, useLoad } from '../../state/requests.ts'
 import { basicAuthorization, currentUser, logIn, may, resumeSession } from '../../state/session.ts'
+import { toast } from '../../state/toasts.ts'
 import { listBuckets } from '../buckets/bucket-api.ts'
 
 export type UserJson = { readonly name: string; readonly role: Role; readonly buckets: readonly string[] | null }

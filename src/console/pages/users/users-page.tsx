@@ -33,7 +33,7 @@ async function loadAccounts(signal: AbortSignal): Promise<Accounts> {
 }
 
 export function UsersPage() {
-  const accounts = useLoad(loadAccounts, [may('admin')])
+  const accounts = useLoad(loadAccounts, [may('admin')], { isLive: true })
   const [dialog, open] = useDialog(accounts.reload)
   const users = accounts.value?.users ?? []
   const create = may('admin') && users.length > 0 && (
