@@ -3,17 +3,15 @@
  * several requests, as a list does. Each responds with the number of its own keys and a cursor, and
  * the client adds up the numbers.
  */
-import { checkQuorum } from '../../../cluster/quorum.ts'
 import { Limits } from '../../../config.ts'
 import type { ListPage } from '../../../model/requests.ts'
-import { Operation } from '../../client-counters.ts'
 import { encodeBase64Url } from '../parsing/base64.ts'
 import { pushReceipt } from '../responses/stored-value.ts'
 import { jsonResponse, type Route, readErrors, responding } from '../route.ts'
 import { parametersOf } from '../schemas/query.ts'
 import { base64url, flag, integer, object } from '../schemas/schemas.ts'
-import { findBucket } from './key-routes.ts'
 import { listOptionsOf, requestPage } from './list-page.ts'
+import { beginList } from './list-route.ts'
 
 const counted = object({ count: integer, cursor: base64url, complete: flag, degraded: flag }, ['count', 'complete'])
 
@@ -32,11 +30,8 @@ export const countRoute: Route = {
   },
   errors: [...readErrors, 'BAD_CURSOR'],
   handle(request, { params, query }) {
-    request.operation = Operation.list
-    const bucket = findBucket(request.httpContext, params.bucket)
-    request.bucket = bucket
-    checkQuorum('r', query.r, bucket)
-    if (request.failWithoutQuorum()) return
+    const bucket = beginList(request, params.bucket, query)
+    if (bucket === undefined) return
     const respond = ({ count, cursor, receipt }: ListPage): void => {
       const headers: string[] = []
       if (receipt !== undefined) pushReceipt(headers, receipt)

@@ -55,11 +55,8 @@ export const listRoute: Route = {
   },
   errors: [...readErrors, 'BAD_CURSOR'],
   handle(request, { params, query }) {
-    request.operation = Operation.list
-    const bucket = findBucket(request.httpContext, params.bucket)
-    request.bucket = bucket
-    checkQuorum('r', query.r, bucket)
-    if (request.failWithoutQuorum()) return
+    const bucket = beginList(request, params.bucket, query)
+    if (bucket === undefined) return
     const limit = query.limit ?? Limits.listLimitDefault
     if (!acceptsLines(request.fields.accept))
       respondWithPage(request, bucket, listOptionsOf(query, limit, query.cursor))
@@ -67,6 +64,19 @@ export const listRoute: Route = {
     else if (request.method === 'HEAD') request.respond(200, ['Content-Type', 'application/x-ndjson'], undefined)
     else streamKeys(request, bucket, query)
   },
+}
+
+/** Returns the bucket of a list or a count, or undefined if the request has failed for lack of a quorum. */
+export function beginList(
+  request: NodeHttpRequest,
+  segment: string,
+  { r }: Readonly<Query>,
+): ResolvedBucket | undefined {
+  request.operation = Operation.list
+  const bucket = findBucket(request.httpContext, segment)
+  request.bucket = bucket
+  checkQuorum('r', r, bucket)
+  return request.failWithoutQuorum() ? undefined : bucket
 }
 
 function streamKeys(request: NodeHttpRequest, bucket: ResolvedBucket, query: Readonly<Query>): void {
