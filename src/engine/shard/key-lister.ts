@@ -41,11 +41,11 @@ import { greaterKey, startOf } from './key-range.ts'
 import { passEntriesMax } from './sorted-keys-cache.ts'
 
 /** Maximum records from memory per page, which keeps the sorting short. */
-const residentMax = 1024
+export const residentMax = 1024
 /** The same, with the dead records. Without this bound, a long run of them would block the shard. */
 const residentVisitsMax = 2 * residentMax
 /** Memory for reading tables that is kept between pages. */
-const buffersBytesKept = 256 * 1024
+const buffersBytesKept = 512 * 1024
 
 export class KeyLister {
   readonly #arena: Arena

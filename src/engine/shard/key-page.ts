@@ -40,9 +40,17 @@ export type KeySearch = BucketRange & {
   readonly residentLimit?: number
   /** Maximum number of records from memory and tables to check, dead ones included. */
   readonly visitsMax: number
-  /** Stops copying records from tables once they have this size. The last one may exceed it. */
+  /** Stops taking records from tables once they have this size. The last one may exceed it. */
   readonly bytesMax: number
+  /**
+   * Takes the records of the page, so that they need no copies. The page itself then keeps only its
+   * first record, and has `stoppedAt` at its limit too.
+   */
+  readonly sink?: RecordSink | undefined
 }
+
+/** Reads each record during the call. */
+export type RecordSink = { add(record: ListedRecord): void }
 
 /** The result of a search. */
 export type KeyPage = {
@@ -52,6 +60,8 @@ export type KeyPage = {
   readonly visits: number
   /** Number of dead records that were left out. */
   readonly skipped: number
+  /** Number of records from memory that the merge with the tables has reached. */
+  readonly merged?: number
   /**
    * Set if the search stopped before it reached the end of the range or the limit. The page is
    * complete up to this key.
@@ -88,12 +98,11 @@ export function mergePage(
   copies: RecordCopies,
 ): KeyPage | undefined {
   const page = new PageBuilder(range, resident, copies)
-  let position = 0
   let inTables = tables && nextWithin(tables, range)
   while (!page.isFull) {
     // A table needs a block that was not fetched. Continuing could skip the keys in that block.
     if (reads?.isCut === true) return page.stopAtLastRecord()
-    const inMemory = resident.records[position]
+    const inMemory = resident.records[page.merged]
     const source = sourceOfNextKey(inMemory, inTables, resident.through, range)
     if (source === undefined) return page.stopAt(resident.through)
     const next = source === 'tables' ? inTables! : inMemory!
@@ -101,10 +110,9 @@ export function mergePage(
     if (source === 'tables') page.addFromTables(inTables!)
     else page.addFromMemory(inMemory!)
     if (page.mustStopEarly) return page.stopAtLastRecord()
-    if (source !== 'tables') position++
     if (source !== 'memory') inTables = nextWithin(inTables!, range)
   }
-  return page
+  return range.sink === undefined ? page : page.stopAtLastRecord()
 }
 
 /**
@@ -149,12 +157,14 @@ class PageBuilder implements KeyPage {
   readonly records: ListedRecord[] = []
   visits: number
   skipped: number
+  merged = 0
   stoppedAt: Uint8Array | undefined = undefined
   readonly #search: KeySearch
   readonly #copies: RecordCopies
   /** Number of records that were added, listed or not. */
   #added = 0
-  #copiedBytes = 0
+  #listed = 0
+  #tableBytes = 0
   /** The last record that was added, listed or not. */
   #last: Pick<ListedRecord, 'u8' | 'at'> | undefined
 
@@ -166,32 +176,41 @@ class PageBuilder implements KeyPage {
   }
 
   get isFull(): boolean {
-    return this.records.length >= this.#search.limit
+    return this.#listed >= this.#search.limit
   }
 
-  /** Whether the page has checked or copied as much as it may, although it is not full. */
+  /** Whether the page has checked or taken as much as it may, although it is not full. */
   get mustStopEarly(): boolean {
     const { visitsMax, bytesMax } = this.#search
-    return (this.#added >= visitsMax || this.#copiedBytes >= bytesMax) && !this.isFull
+    return (this.#added >= visitsMax || this.#tableBytes >= bytesMax) && !this.isFull
   }
 
   addFromMemory(record: ListedRecord): void {
-    if (isListed(record.u8, record.i32, record.at, this.#search)) this.records.push(record)
-    else this.skipped++
+    if (!isListed(record.u8, record.i32, record.at, this.#search)) this.skipped++
+    else if (this.#list(record)) this.records.push(record)
+    this.merged++
     this.#onAdded(record)
   }
 
-  /** Adds the current record of `tables` as a copy, because the iterator reuses its buffer. */
+  /** Adds the current record of `tables`. The page keeps a copy, because the iterator reuses its buffer. */
   addFromTables(tables: MergingIterator): void {
     if (isListed(tables.u8, tables.i32, tables.at, this.#search)) {
-      this.#copiedBytes += sizeAt(tables.i32, tables.at)
-      const copy = this.#copies.copyOf(tables)
-      this.records.push(copy)
-      this.#onAdded(copy)
-    } else {
-      this.skipped++
-      this.#onAdded(headOf(tables))
-    }
+      this.#tableBytes += sizeAt(tables.i32, tables.at)
+      if (this.#list(tables)) {
+        const copy = this.#copies.copyOf(tables)
+        this.records.push(copy)
+        this.#onAdded(copy)
+        return
+      }
+    } else this.skipped++
+    this.#onAdded(headOf(tables))
+  }
+
+  /** Counts a listed record and passes it to the sink. Returns whether the page must keep it. */
+  #list(record: ListedRecord): boolean {
+    const { sink } = this.#search
+    sink?.add(record)
+    return this.#listed++ === 0 || sink === undefined
   }
 
   #onAdded(record: Pick<ListedRecord, 'u8' | 'at'>): void {
@@ -262,7 +281,7 @@ const head = { u8: new Uint8Array(headWords.buffer), at: 0 }
 
 /**
  * Returns a copy of the record's header and key, which is valid until the next call. The page may
- * end at a dead record, whose key must then outlive the iterator's buffer.
+ * end at a record that it does not keep, whose key must then outlive the iterator's buffer.
  */
 function headOf({ u8, i32, at }: MergingIterator): Pick<ListedRecord, 'u8' | 'at'> {
   copyAligned(i32, at, headWords, 0, keyEndPadded(u8, at))

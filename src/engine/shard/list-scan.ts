@@ -21,21 +21,19 @@ import type { ShardStore } from '../storage/store.ts'
 import { RangeProbe } from '../storage/tables/format/range-filter.ts'
 import type { FetchedPage } from '../storage/tables/reads/page-reads.ts'
 import type { DeadRanges } from './dead-ranges.ts'
-import type { KeyLister } from './key-lister.ts'
+import { type KeyLister, residentMax } from './key-lister.ts'
 import { type KeyPage, type KeySearch, keyOf } from './key-page.ts'
 import { rangeOf } from './key-range.ts'
 import type { ReplicaListRequest } from './list-codec.ts'
 import { ListSelection } from './list-selection.ts'
-import type { ListTallies } from './list-tallies.ts'
+import type { ListTallies, PageTally } from './list-tallies.ts'
 import type { PrefixFilter } from './prefix-filter.ts'
 import type { SortedKeysCache } from './sorted-keys-cache.ts'
 
 /** Maximum records checked per iteration. Remaining lists wait for the next iteration. */
 export const visitsMax = 6000
-/** Maximum records checked per partition if tables are read too, which is slower. */
+/** Maximum records checked per partition if records of tables are copied, which is slower. */
 const partitionVisitsMax = 2000
-/** Maximum records in one page of a partition whose keys are tallied. */
-const tallyPageRecords = 1024
 /** Cost of searching an empty partition, in records. */
 const visitsPerPartition = 20
 /** Cost of skipping a partition that filters rule out, in records. */
@@ -92,7 +90,13 @@ export type ListStop = {
 type ScanResult = ListStop | 'needsOrder' | 'needsBlocks' | SunwiseError
 
 /** A search whose limits are set anew for each partition. */
-type ReusedSearch = KeySearch & { limit: number; residentLimit: number; visitsMax: number; bytesMax: number }
+type ReusedSearch = KeySearch & {
+  limit: number
+  residentLimit: number
+  visitsMax: number
+  bytesMax: number
+  sink: PageTally | undefined
+}
 
 export class ListScan {
   readonly selection: ListSelection
@@ -195,7 +199,7 @@ export class ListScan {
     const search = this.#searchAfter(partition, after, staysWhole)
 
     const unsorted = this.#unsortedKeys(partition, search)
-    if (unsorted !== undefined) return this.#tally(index, this.#addWork(unsorted), staysWhole, false)
+    if (unsorted !== undefined) return this.#tally(index, this.#addWork(unsorted), search.sink!, staysWhole)
 
     const order = this.#findOrder(partition, search, after)
     // The list starts over once the order is built, which would discard the results of earlier
@@ -212,8 +216,8 @@ export class ListScan {
     this.#addWork(page)
     this.#sources.deadRanges.remember(partition, search, page, this.#monotonicMs)
 
-    if (wanted.tallies === undefined) return this.#take(index, page, staysWhole)
-    return this.#tally(index, page, staysWhole, page.records.length === search.limit)
+    const { sink } = search
+    return sink === undefined ? this.#take(index, page, staysWhole) : this.#tally(index, page, sink, staysWhole)
   }
 
   /** Records the work that a page has cost, and returns the page. */
@@ -234,7 +238,9 @@ export class ListScan {
     if (tallies === undefined || (prefix.length > 0 && !tallies.isPassWorthwhile)) return undefined
     if (orders.isNeeded(partition) || this.#mayBeInTables(partition)) return undefined
     const page = lister.unsortedKeys(partition, search, tallies.capacity(partition))
-    if (page !== undefined) tallies.recordPass(page)
+    if (page === undefined) return undefined
+    tallies.recordPass(page)
+    for (const record of page.records) search.sink!.add(record)
     return page
   }
 
@@ -245,26 +251,27 @@ export class ListScan {
     const { bytesMax, tallies } = this.#wanted
     const search = after === undefined ? this.#wholeRange : newSearch(this.#wanted, after)
     // A list of keys requests an extra one, to find out whether the partition has more.
-    search.limit =
-      tallies === undefined
-        ? this.selection.capacity(staysWhole) + 1
-        : Math.min(tallies.capacity(partition), tallyPageRecords)
+    search.limit = tallies?.capacity(partition) ?? this.selection.capacity(staysWhole) + 1
+    search.sink = tallies?.newSink()
     search.bytesMax = staysWhole ? bytesMax : Math.max(1, bytesMax - this.selection.bytes)
-    search.visitsMax = Math.max(1, Math.min(partitionVisitsMax, visitsMax - this.visits))
-    const isTraversal = after !== undefined && search.isMerged && search.high === undefined
-    search.residentLimit = isTraversal ? this.#residentShareOf(partition, search) : search.limit
+    search.visitsMax = Math.max(1, Math.min(tallies ? visitsMax : partitionVisitsMax, visitsMax - this.visits))
+    search.residentLimit = after === undefined ? search.limit : this.#residentShareOf(partition, search)
     return search
   }
 
   /**
-   * Returns how many keys from memory a page needs, if its list traverses a whole partition. Say
+   * Returns how many keys from memory a page needs, if it continues in a partition. Say
    * memory has one key in a hundred, and the page takes 900. A search for 900 keys in memory would
    * cost more than the rest of the page, and 891 of them would lie beyond its end.
    */
-  #residentShareOf(partition: number, { limit, bytesMax }: KeySearch): number {
+  #residentShareOf(partition: number, { limit, bytesMax, isMerged, high }: KeySearch): number {
+    const { tallies } = this.#wanted
+    // The sizes of a partition tell nothing about a part of it.
+    if (tallies === undefined && (!isMerged || high !== undefined)) return limit
     const { index, tables } = this.#sources.store
     const stored = tables.reads.sizeOf(partition)
     if (stored.records === 0) return limit
+    if (tallies !== undefined) return Math.min(limit, tallies.residentLimit)
     const resident = index.entriesOf(partition)
     const keys = this.#wanted.withValues ? Math.min(limit, (bytesMax * stored.records) / stored.bytes) : limit
     const expected = (keys * resident) / (resident + stored.records)
@@ -283,7 +290,8 @@ export class ListScan {
     if (orders.isNeeded(partition)) return 'needsOrder'
     const entries = store.index.entriesOf(partition)
     const { prefix, limit } = this.#wanted
-    if (!isWorthAnOrder({ prefix, limit: Math.min(limit, search.residentLimit) }, after, entries)) return undefined
+    if (!isWorthAnOrder({ prefix, limit: Math.min(limit, search.residentLimit, residentMax) }, after, entries))
+      return undefined
     const order = orders.makeNow(partition, this.#monotonicMs)
     if (order !== undefined) this.visits += entries
     return order
@@ -334,13 +342,13 @@ export class ListScan {
     return page.stoppedAt === undefined ? undefined : { index, end: page.stoppedAt, isFinal: selection.isFull }
   }
 
-  /** Like `#take`, for tallies. They take the whole page, which may be followed by more keys if it `isFull`. */
-  #tally(index: number, { records, stoppedAt }: KeyPage, staysWhole: boolean, isFull: boolean): ListStop | undefined {
+  /** Like `#take`, for tallies. They take the whole page. */
+  #tally(index: number, page: KeyPage, tally: PageTally, staysWhole: boolean): ListStop | undefined {
+    const { stoppedAt: end } = page
     // The next iteration has the most time to read the partition at one moment.
-    if (staysWhole && index > 0 && stoppedAt !== undefined) return stopBefore(index)
-    const end = isFull ? keyOf(records.at(-1)!) : stoppedAt
-    this.#wanted.tallies!.add(this.#wanted.partitions[index]!, records)
-    this.#hasTallied ||= records.length > 0
+    if (staysWhole && index > 0 && end !== undefined) return stopBefore(index)
+    this.#wanted.tallies!.add(this.#wanted.partitions[index]!, page, tally)
+    this.#hasTallied ||= tally.records > 0
     this.#sources.lister.releasePages()
     return end === undefined ? undefined : { index, end, isFinal: this.#isFullAt(index) }
   }
@@ -377,6 +385,7 @@ function newSearch(wanted: ScanCommand, after: Uint8Array | undefined): ReusedSe
     residentLimit: limit,
     visitsMax,
     bytesMax,
+    sink: undefined,
   } as ReusedSearch
 }
 

@@ -35,6 +35,8 @@ export type TableIteratorOptions = PartitionRange & {
   readonly endBlock?: number
   /** Bytes to read at a time. A larger block is read whole. */
   readonly portionBytes: number
+  /** Lets portions grow up to this size, for a reader that may stop early or read on for long. */
+  readonly portionBytesMax?: number | undefined
   /** Called with the size of each block before the block is checked. It may wait, to slow the reader down. */
   readonly throttle: (bytes: number) => void
   /** Partitions whose damaged blocks are skipped. Any other damaged block throws TABLE_CORRUPT. */
@@ -47,6 +49,8 @@ export type TableIteratorOptions = PartitionRange & {
   /** Where buffers come from. Default: new memory. */
   readonly memory?: BufferAllocator | undefined
 }
+
+const portionGrowth = 4
 
 export class TableIterator {
   readonly #options: TableIteratorOptions
@@ -62,6 +66,7 @@ export class TableIterator {
   #portionI32: Int32Array
   #portionBlock = 0
   #portionEnd = 0
+  #nextPortionBytes: number
 
   // The current block.
   #payload = 0
@@ -84,6 +89,7 @@ export class TableIterator {
     this.#nextBlock = this.#firstBlock
     this.#endBlock = options.endBlock ?? firstBlockOf(meta, 0, endPartition)
     this.#memory = options.memory ?? plainAllocator
+    this.#nextPortionBytes = portionBytes
     this.#portionU8 = this.#memory.allocate(portionBytes)
     this.#portionI32 = new Int32Array(this.#portionU8.buffer)
     this.u8 = this.#portionU8
@@ -226,9 +232,11 @@ export class TableIterator {
 
   /** Reads blocks from `block` on. False: `reach` does not allow it. */
   #readPortion(block: number): boolean {
-    const { meta, portionBytes, file, reach } = this.#options
+    const { meta, portionBytesMax, file, reach } = this.#options
     const reachEnd = reach === undefined ? this.#endBlock : reach(block, this.#endBlock)
     if (reachEnd === block) return false
+    const portionBytes = this.#nextPortionBytes
+    if (portionBytesMax !== undefined) this.#nextPortionBytes = Math.min(portionBytesMax, portionGrowth * portionBytes)
     const from = blockOffset(meta, 0, block)
     let end = block + 1
     while (end < reachEnd && blockOffset(meta, 0, end + 1) - from <= portionBytes) end++

@@ -58,8 +58,8 @@ export type SourceOptions = ReadExtent & {
   readonly memory?: BufferAllocator
 }
 
-/** Bytes that a list reads from a table at a time. */
-const listPortionBytes = 16 * 1024
+/** Bytes that a list reads from a table at a time: at first, and at most. */
+const listPortionBytes = { first: 16 * 1024, max: 128 * 1024 } as const
 /**
  * On a slow disk, a list page prefetches from each table as much as it can take, within
  * `pageBytes`, but at least three blocks. To make progress it needs three records: the cursor's
@@ -186,7 +186,8 @@ export class TableReads {
         firstBlock,
         endBlock,
         // A portion reads ahead, which is the wrong direction for a reverse list.
-        portionBytes: isReverse ? blockBytesWanted : listPortionBytes,
+        portionBytes: isReverse ? blockBytesWanted : listPortionBytes.first,
+        portionBytesMax: isReverse ? undefined : listPortionBytes.max,
         throttle: () => {},
         reach: reads && ((block, end) => reads.reach(tableId, block, end)),
         memory,
