@@ -14,7 +14,10 @@ import type { ShardStore } from './store.ts'
 import { filterSeed } from './tables/format/bloom-filter.ts'
 import { type BucketSample, readKeySample, type SampledKey } from './tables/format/key-sample.ts'
 
-type EstimatedStore = Pick<ShardStore, 'options' | 'arena' | 'index' | 'live' | 'staged' | 'tables' | 'partitions'>
+type EstimatedStore = Pick<
+  ShardStore,
+  'options' | 'arena' | 'index' | 'live' | 'staged' | 'tables' | 'partitions' | 'hasFlushedRecords'
+>
 
 /** Sums over a sample: of all its records, and of those that still count. */
 type Tally = { keys: number; bytes: number; readonly live: BucketUsage }
@@ -48,6 +51,8 @@ export class UsageEstimator {
 
   /** Continues a round over all buckets, and publishes the estimates at its end. Call it at each tick. */
   tick(monotonicMs: number, epochMs: number): void {
+    // Memory counts its flushed records until the last one has left the index. Their table counts them too.
+    if (this.#store.hasFlushedRecords) return
     if (this.#pending.length === 0 && (monotonicMs < this.#nextRoundMs || !this.#beginRound(epochMs))) return
     for (const end = this.#work + samplesMax; this.#pending.length > 0 && this.#work < end; )
       this.#results.push(this.#estimate(this.#pending.pop()!, epochMs))

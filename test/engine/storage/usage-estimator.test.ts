@@ -24,8 +24,8 @@ function opened(disk = new SimDisk(), catalog = new SimCatalog()) {
   let monotonicMs = 0
   return {
     store,
-    write(count: number, options: Parameters<StoreFixture['put']>[2] = {}): void {
-      for (let index = 0; index < count; index++) {
+    write(count: number, options: Parameters<StoreFixture['put']>[2] = {}, first = 0): void {
+      for (let index = first; index < first + count; index++) {
         const bytes: Uint8Array = options.tombstone ? new Uint8Array(0) : value
         assert.equal(typeof fixture.put(`{${index % 16}}${index}`, bytes, options), 'number')
         store.commit()
@@ -77,4 +77,16 @@ test('A key in tables counts once, until it is deleted or expires, also after a 
   write(4000, { tombstone: true })
   assert.deepEqual(keysAt(nowMs), [0, 5, 1000])
   assert.deepEqual(estimate(), restart().estimate())
+})
+
+test('A key that a flush is moving from memory to a table counts once', () => {
+  const { store, write, estimate } = opened()
+  let [written, sweeps] = [0, 0]
+  while (written < 3000) {
+    write(1, {}, written++)
+    if (!store.hasFlushedRecords) continue
+    for (sweeps++; store.hasFlushedRecords; store.commit()) assert.ok((estimate()[0]?.keys ?? 0) <= written)
+    assert.equal(estimate()[0]!.keys, written)
+  }
+  assert.ok(sweeps > 0)
 })
