@@ -2,8 +2,8 @@
 
 import type { NodeReport } from '../../../cluster/reports.ts'
 import type { BucketSize } from '../../../cluster/status.ts'
-import { readSet } from '../../../cluster/topology/replica-sets.ts'
-import { noUsage, sumUsage } from '../../../engine/storage/bucket-usage.ts'
+import { readSet, replicasOf } from '../../../cluster/topology/replica-sets.ts'
+import { type BucketUsage, noUsage, sumUsage } from '../../../engine/storage/bucket-usage.ts'
 import { compareNames } from '../../../model/names.ts'
 import type { ImpactInput } from './impact.ts'
 
@@ -21,6 +21,28 @@ function isSettled(nodeId: string, { impaired, backlogs }: UsageReport, receiver
   return isWhole && !receivers.has(nodeId) && !backlogs.some(({ kind }) => kind === 'leftOver')
 }
 
+/**
+ * Returns the part of a node's usage that belongs to the partitions whose reads it serves. In a move,
+ * a new replica has the data before it serves, and an old one afterwards. Those are extra copies.
+ */
+function servedUsageOf(
+  nodeId: string,
+  { usage, backlogs }: UsageReport,
+  partitions: SizesInput['partitions'],
+): BucketUsage[] {
+  const held = partitions.filter((partition) => replicasOf(partition, 'stability').includes(nodeId))
+  const served = held.filter((partition) => readSet(partition).includes(nodeId))
+  const leftOver = backlogs.find(({ kind }) => kind === 'leftOver')?.left ?? 0
+  const share = served.length / Math.max(1, held.length + leftOver)
+  return usage.map(({ bucketId, keys, bytes, expiring, ttlSumMs }) => ({
+    bucketId,
+    keys: share * keys,
+    bytes: share * bytes,
+    expiring: share * expiring,
+    ttlSumMs: share * ttlSumMs,
+  }))
+}
+
 /** Divides what the nodes hold by how many times they cover the ring, so that each key counts once. */
 export function bucketSizesOf({ partitions, buckets, nodes, receivers }: SizesInput): BucketSize[] {
   const up = nodes.flatMap(({ nodeId, report }) => (report === undefined ? [] : { nodeId, ...report }))
@@ -33,7 +55,7 @@ export function bucketSizesOf({ partitions, buckets, nodes, receivers }: SizesIn
   const counted = copiesOn(settled) >= 1 ? settled : up
   const copies = copiesOn(counted)
   if (!(copies > 0)) return []
-  const sums = sumUsage(counted.flatMap(({ usage }) => usage))
+  const sums = sumUsage(counted.flatMap((node) => servedUsageOf(node.nodeId, node, partitions)))
   const sizes = buckets.map(({ id, name }) => {
     const { keys, bytes, expiring, ttlSumMs } = sums.get(id) ?? noUsage(id)
     const once = (amount: number): number => Math.round(amount / copies)
@@ -58,14 +80,12 @@ export function bucketSizesAt(self: string, input: SizesInput): BucketSize[] {
 
 export type BucketShare = Pick<BucketSize, 'name' | 'keys' | 'bytes'>
 
-/** Divides what one node holds by the number of replicas, so that the sum over all nodes counts each key once. */
-export function bucketSharesOf(
-  usage: UsageReport['usage'],
-  { partitions, buckets }: Omit<ImpactInput, 'nodes'>,
-): BucketShare[] {
+/** Divides what the node `self` serves by the number of replicas, so that the sum over all nodes counts each key once. */
+export function bucketSharesOf(self: string, { partitions, buckets, nodes }: SizesInput): BucketShare[] {
+  const own = nodes.find(({ nodeId }) => nodeId === self)?.report
   const copies = partitions.reduce((sum, partition) => sum + readSet(partition).length, 0) / partitions.length
-  if (!(copies > 0)) return []
-  const sums = sumUsage(usage)
+  if (own === undefined || !(copies > 0)) return []
+  const sums = sumUsage(servedUsageOf(self, own, partitions))
   return buckets.map(({ id, name }) => {
     const { keys, bytes } = sums.get(id) ?? noUsage(id)
     return { name, keys: keys / copies, bytes: bytes / copies }

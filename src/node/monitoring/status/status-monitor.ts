@@ -253,7 +253,7 @@ export class StatusMonitor {
 
   /** Returns this node's share of each bucket. */
   bucketShares(): BucketShare[] {
-    return bucketSharesOf(this.#usage(), this.#lastUsage())
+    return bucketSharesOf(this.#options.nodeId, this.#lastUsage())
   }
 
   #usage(): UsageReport['usage'] {
