@@ -214,9 +214,7 @@ export class HttpTransport implements Transport {
       sendsTimeout: true,
       options: request,
     }).catch((error: SunwiseError) => {
-      if (!counts || error?.code !== 'ROUTE_NOT_FOUND') throw error
-      const message = 'The server is too old to count keys; update all nodes, and run "sunwise cluster upgrade"'
-      throw new SunwiseError(error.code, message)
+      throw counts && error?.code === 'ROUTE_NOT_FOUND' ? tooOldTo('count keys', error) : error
     })
     const content = parseJson(response.body)
     const { keys: rows = counts && [], count } = isObject(content) ? content : {}
@@ -248,6 +246,10 @@ export class HttpTransport implements Transport {
       isStream: true,
       accepted: accepted.json,
       options: { signal },
+    }).catch((error: SunwiseError) => {
+      throw error?.code === 'BAD_REQUEST' && unknownBound.test(error.message)
+        ? tooOldTo('watch within bounds', error)
+        : error
     })
     yield* eventsIn(stream!, request)
   }
@@ -270,6 +272,16 @@ export class HttpTransport implements Transport {
     if (this.#sender.balancer.ringEpoch !== undefined) this.#sender.balancer.recordEpoch(epochOf(response))
     return response
   }
+}
+
+/** How a server refuses a bound of a watch if it has no such parameter. */
+const unknownBound = /^The query parameter '[gl]te?64' is not supported/
+
+function tooOldTo(action: string, { code }: SunwiseError): SunwiseError {
+  return new SunwiseError(
+    code,
+    `The server is too old to ${action}; update all nodes, and run "sunwise cluster upgrade"`,
+  )
 }
 
 function bodyHeadersOf(op: WriteKind, { contentType }: WriteRequest): CallHeaders {

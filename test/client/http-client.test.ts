@@ -408,3 +408,21 @@ test('HttpClient sends no key or bucket name that a proxy could rewrite', async 
   }
   assert.equal(server.requests.length, sent)
 })
+
+test('A server that does not know the bounds of a watch gets the advice to upgrade', async () => {
+  await using server = await FakeServer.start()
+  await using client = new HttpClient({ endpoint: server.origin })
+  let detail = ''
+  server.intercept = (_request, response) => {
+    response.writeHead(400, { 'content-type': 'application/problem+json' })
+    response.end(JSON.stringify({ code: 'BAD_REQUEST', detail, outcome: 'none', retryable: false }))
+    return true
+  }
+  for (const bound of ['gt', 'gte', 'lt', 'lte']) {
+    detail = `The query parameter '${bound}64' is not supported by this route; valid names are key, prefix`
+    const events = client.bucket().watch({ prefix: '{t}', [bound]: '{t}1' })
+    await assert.rejects(events.next(), { code: 'BAD_REQUEST', message: /too old .* "sunwise cluster upgrade"/ })
+  }
+  detail = 'Cannot list a range'
+  await assert.rejects(client.bucket().watch({ prefix: 't', gt: 't1' }).next(), { message: detail })
+})

@@ -5,6 +5,7 @@ import { readFileSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import type { Bucket } from '../../../src/client/api/store.ts'
 import { connect } from '../../../src/client/connect.ts'
 import { supportedVersions } from '../../../src/cluster/cluster-version.ts'
 import { previousRelease } from '../../frozen-formats/previous-release.ts'
@@ -45,6 +46,14 @@ async function sunwise(program: string, ...words: string[]): Promise<string> {
   return stdout
 }
 
+/** Returns the keys of the first list of a watch. */
+async function keysWithinBounds(bucket: Bucket): Promise<string[]> {
+  const ready = new AbortController()
+  const range = { prefix: '{feed}', gt: '{feed}1', lte: '{feed}2' }
+  const events = bucket.watch({ ...range, signal: ready.signal, onReady: () => ready.abort(), ...patient })
+  return await Array.fromAsync(events, ({ key }) => key)
+}
+
 test('The previous release upgrades to this build and back, and then raises its version (nightly)', {
   skip,
 }, async () => {
@@ -59,6 +68,7 @@ test('The previous release upgrades to this build and back, and then raises its 
   await client.putBucket('merging', { conflict: 'merge' })
   const buckets = ['default', 'merging', 'strong']
   for (const name of buckets) await client.bucket(name).put('saved', name)
+  for (const name of buckets) for (const post of [1, 2, 3]) await client.bucket(name).put(`{feed}${post}`, name)
   await using load = new UpgradeLoad([client, other])
 
   let redisCount = 0
@@ -74,13 +84,17 @@ test('The previous release upgrades to this build and back, and then raises its 
       )
     }
   }
-  /** A node of this build counts beside the others, which refuse to. */
-  const checkCounts = async (): Promise<void> => {
+  /** A node of this build counts, and watches within bounds, beside the others, which refuse to. */
+  const checkRanges = async (): Promise<void> => {
     for (const node of nodes) {
       await using own = connect({ endpoints: [urlOf(node)], ...patient })
-      const counted = Promise.all(buckets.map((name) => own.bucket(name).count({ prefix: 'saved' })))
-      if (node.server!.stderr.includes(`Sunwise ${build} serves`)) assert.deepEqual(await counted, [1, 1, 1])
-      else await assert.rejects(counted, /sunwise cluster upgrade/)
+      const isCurrent = node.server!.stderr.includes(`Sunwise ${build} serves`)
+      const check = async (result: Promise<unknown>, expected: unknown): Promise<void> =>
+        isCurrent ? assert.deepEqual(await result, expected) : await assert.rejects(result, /sunwise cluster upgrade/)
+      for (const name of buckets) {
+        await check(own.bucket(name).count({ prefix: 'saved' }), 1)
+        await check(keysWithinBounds(own.bucket(name)), ['{feed}2'])
+      }
     }
   }
   const checkStatus = async (version = clusterVersion): Promise<void> => {
@@ -99,7 +113,7 @@ test('The previous release upgrades to this build and back, and then raises its 
       )
     }
     await checkRedis(version)
-    await checkCounts()
+    await checkRanges()
   }
   const checkBackup = async (writer: string, endpoint: string, reader: string): Promise<void> => {
     const backups = temporaryPath()
