@@ -17,7 +17,7 @@ export type RequestOptions = {
   readonly query?: Readonly<Record<string, string | number | undefined>>
   readonly headers?: Readonly<Record<string, string>>
   readonly body?: BodyInit
-  readonly signal?: AbortSignal
+  readonly signal?: AbortSignal | undefined
   readonly timeoutMs?: number
   /** Statuses above 299 that the caller handles, such as 300 and 404 for a key. */
   readonly allow?: readonly number[]

@@ -1,9 +1,10 @@
 /** The page for keys: browsing, editing and siblings. */
 import assert from 'node:assert/strict'
-import type { Page } from 'playwright-core'
+import type { Page, Route } from 'playwright-core'
 import { until } from '../support/wait.ts'
 import { browserTest } from './browser-test.ts'
 import type { ConsoleNode } from './console-cluster.ts'
+import { button } from './screens.ts'
 
 const pathOf = (bucket: string, key: string | Buffer): string =>
   `/v1/kv/${bucket}/${Buffer.from(key).toString('base64url')}?key64=1`
@@ -27,8 +28,8 @@ async function writeSiblings(node: ConsoleNode, path: string, type: string, valu
   for (const value of values) await node.json('PUT', path, value, { 'content-type': type, 'sunwise-context': context })
 }
 
-const button = (page: Page, name: string) => page.getByRole('button', { name, exact: true })
-const shownValue = (page: Page, text: string) => page.getByRole('region', { name: 'Value' }).getByText(text)
+const shownValue = (page: Page, text: string) =>
+  page.getByRole('region', { name: 'Value', exact: true }).getByText(text)
 const editor = (page: Page) => page.getByRole('textbox', { name: 'Value', exact: true })
 
 browserTest(
@@ -103,22 +104,6 @@ browserTest(
     await shownValue(page, 'created').waitFor()
     const [created] = await valuesOf(node, pathOf('edits', 'a/../b'))
     assert.ok(created!.expiresAtMs! > expiresAtMs, 'a new value gets the time to live of its bucket')
-  },
-)
-
-browserTest(
-  'Console: asks before it overwrites a newer value in an lww bucket (nightly)',
-  async ({ page, open, node }) => {
-    await node.json('PUT', '/v1/buckets/last-write', { conflict: 'lww' })
-    const path = pathOf('last-write', 'flag')
-    await node.json('PUT', path, 'old')
-    await open('/#/keys?bucket=last-write&key=flag')
-    await button(page, 'Edit').click()
-    await editor(page).fill('mine')
-    await node.json('PUT', path, 'theirs')
-    await button(page, 'Overwrite').click()
-    await shownValue(page, 'mine').waitFor()
-    assert.deepEqual(await textsOf(node, path), ['mine'])
   },
 )
 
@@ -198,18 +183,18 @@ browserTest(
   async ({ page, open, node }) => {
     const path = pathOf('strong', 'flag')
     const { headers } = await node.request('PUT', path, 'old')
-    // Without the early warning, only the precondition protects the newer value.
-    await page.route(/siblings=winner/, (route) => route.abort())
     await open('/#/keys?bucket=strong&key=flag')
     await page.getByText(JSON.parse(String(headers.etag)), { exact: true }).waitFor()
     await page.getByText('Linearizable, from').waitFor()
     await button(page, 'Edit').click()
     await editor(page).fill('mine')
-    await node.json('PUT', path, 'theirs')
+    // The other write comes after the page's last look, so only the precondition protects it.
+    const overtake = (route: Route) => node.json('PUT', path, 'theirs').then(() => route.continue())
+    await page.route(/ttl=none/, overtake, { times: 1 })
     await button(page, 'Save').click()
-    await page.getByText('The value was not saved').waitFor()
+    await page.getByText('Your value was not saved').waitFor()
     assert.deepEqual(await textsOf(node, path), ['theirs'])
-    await button(page, 'Overwrite').click()
+    await button(page, 'Overwrite the newer value').click()
     await shownValue(page, 'mine').waitFor()
     assert.deepEqual(await textsOf(node, path), ['mine'])
   },

@@ -29,10 +29,11 @@ export function useDraft(form: RefObject<HTMLFormElement | null>, isKept: boolea
   return () => typed.get(form.current!)?.clear()
 }
 
-function draftsIn(scope: Node): Map<Control, string>[] {
-  return [...typed]
-    .filter(([form, controls]) => scope.contains(form) && [...controls].some(([{ value }, before]) => value !== before))
-    .map(([, controls]) => controls)
+function draftsIn(scope: Node): Control[] {
+  return [...typed.values()]
+    .flatMap((controls) => [...controls])
+    .filter(([control, before]) => scope.contains(control) && control.value !== before)
+    .map(([control]) => control)
 }
 
 export const hasDraft = (): boolean => draftsIn(document).length > 0
@@ -40,13 +41,13 @@ export const hasDraft = (): boolean => draftsIn(document).length > 0
 /** The open question. It takes the user's answer. */
 export const discardQuestion = new Shared<((isDiscarded: boolean) => void) | undefined>(undefined)
 
-/** Resolves with whether the forms within `scope` may vanish. Asks the user if one has a draft. */
+/** Resolves with whether the controls within `scope` may vanish. Asks the user if one has a draft. */
 export async function mayDiscard(scope: Node = document): Promise<boolean> {
   const drafts = draftsIn(scope)
   if (drafts.length === 0) return true
   // An earlier question is replaced, and its action never follows.
   const isDiscarded = await new Promise<boolean>((resolve) => discardQuestion.set(resolve))
-  if (isDiscarded) for (const controls of drafts) controls.clear()
+  if (isDiscarded) for (const control of drafts) typed.get(control.form!)?.delete(control)
   return isDiscarded
 }
 

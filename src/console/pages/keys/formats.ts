@@ -22,6 +22,24 @@ export function formatsOf(values: readonly Bytes[]): readonly Format[] {
   return isJson ? ['json', 'text', 'hex'] : ['text', 'hex']
 }
 
+const isJsonType = (contentType: string): boolean => /^[^;]*[/+]json\s*(;|$)/i.test(contentType)
+
+/** Returns the format to begin with. A value that merely looks like JSON is shown as the text that it is. */
+export function firstFormatOf(formats: readonly Format[], contentType: string): Format {
+  return formats.find((format) => format !== 'json' || isJsonType(contentType))!
+}
+
+type Typed = { readonly bytes: Bytes; readonly contentType: string }
+
+function isBrokenJson({ bytes, contentType }: Typed): boolean {
+  return isJsonType(contentType) && jsonProblem(decodeUtf8(bytes) ?? '') !== undefined
+}
+
+/** Whether an edit leaves a value with the type of JSON that is none. It may have been so before. */
+export function breaksJsonType(before: Typed | undefined, after: Typed): boolean {
+  return isBrokenJson(after) && !(before !== undefined && isBrokenJson(before))
+}
+
 const hasOnlyCrLf = (text: string): boolean => text.includes('\r\n') && !/\r(?!\n)|(?<!\r)\n/.test(text)
 
 /**

@@ -1,5 +1,6 @@
 /** Requests for keys. Keys always travel as `key64`, because a browser resolves `..` in a path. */
 import { ApiError, errorOf, getJson, request } from '../../api.ts'
+import { toast } from '../../state/toasts.ts'
 import { type BucketJson, sizeLimitsOf } from '../buckets/guarantees.ts'
 import { type Bytes, decodeBase64, formatKey, key64Of, parseKey, utf8Of } from './bytes.ts'
 
@@ -59,7 +60,7 @@ const pathOf = ({ bucket, key }: KeyTarget, route = 'kv'): string =>
 
 const etagOf = ({ headers }: Response): string | null => headers.get('ETag')?.replace(/^W\/|"/g, '') ?? null
 
-export async function readKey(target: KeyTarget, signal: AbortSignal): Promise<VersionJson> {
+export async function readKey(target: KeyTarget, signal?: AbortSignal): Promise<VersionJson> {
   const query = { key64: 1, siblings: 'all', receipt: 1 }
   const response = await request('GET', pathOf(target), { query, allow: [404], signal })
   const error = response.ok ? undefined : await errorOf(response)
@@ -70,9 +71,11 @@ export async function readKey(target: KeyTarget, signal: AbortSignal): Promise<V
   return { values, context: response.headers.get('Sunwise-Context'), etag: etagOf(response), receipt }
 }
 
-export async function hasChanged(target: KeyTarget, { etag }: VersionJson): Promise<boolean> {
-  const query = { key64: 1, siblings: 'winner' }
-  return etagOf(await request('HEAD', pathOf(target), { query, allow: [404] })) !== etag
+/** Returns null if the key has no value. */
+export async function readETag(target: KeyTarget, signal?: AbortSignal): Promise<string | null> {
+  return etagOf(
+    await request('HEAD', pathOf(target), { query: { key64: 1, siblings: 'winner' }, allow: [404], signal }),
+  )
 }
 
 export const keepsSiblings = ({ consistency, conflict }: BucketJson): boolean =>
@@ -87,11 +90,20 @@ function conditionsOf({ bucket }: KeyTarget, { context, etag }: VersionJson): Re
 /** `ttl` replaces `expiresAtMs`. It is a duration, `none`, or empty for the bucket's default. */
 export type NewValue = LoadedValue & { readonly ttl?: string | undefined }
 
-/**
- * Replaces the values of `read`, or all values if `read` is undefined. Returns whether the key has
- * siblings afterwards.
- */
-export async function writeKey(target: KeyTarget, read: VersionJson | undefined, value: NewValue): Promise<boolean> {
+export type Written = {
+  /** Another write came between the read and this one, and its value stays. */
+  readonly keepsOther: boolean
+  /** Fewer than a majority of the replicas have the write. */
+  readonly isDegraded: boolean
+}
+
+const writtenBy = ({ headers }: Response): Written => ({
+  keepsOther: headers.has('Sunwise-Siblings'),
+  isDegraded: headers.has('Sunwise-Degraded'),
+})
+
+/** Replaces the values of `read`. */
+export async function writeKey(target: KeyTarget, read: VersionJson, value: NewValue): Promise<Written> {
   const { bytes, contentType, expiresAtMs } = value
   // Without `none`, a value that never expired would get the bucket's time to live.
   const { ttl = expiresAtMs === undefined ? 'none' : undefined } = value
@@ -102,16 +114,25 @@ export async function writeKey(target: KeyTarget, read: VersionJson | undefined,
     throw new Error(`The value has ${bytes.length} bytes, and this bucket takes at most ${bytesMax}`)
   const response = await request('PUT', pathOf(target), {
     query: { key64: 1, ...(ttl === undefined ? { expiresAtMs } : { ttl: ttl || undefined }) },
-    headers: { ...(read && conditionsOf(target, read)), ...(contentType && { 'Content-Type': contentType }) },
+    headers: { ...conditionsOf(target, read), ...(contentType && { 'Content-Type': contentType }) },
     body: bytes,
   })
-  return response.headers.has('Sunwise-Siblings')
+  return writtenBy(response)
 }
 
-/** Deletes the values of `read`. Returns whether a newer value has survived. */
-export async function deleteKey(target: KeyTarget, read: VersionJson): Promise<boolean> {
-  await request('DELETE', pathOf(target), { query: { key64: 1 }, headers: conditionsOf(target, read), allow: [412] })
-  return hasChanged(target, { ...read, etag: null })
+/** Deletes the values of `read`. */
+export async function deleteKey(target: KeyTarget, read: VersionJson): Promise<Written> {
+  if (target.bucket.conflict === 'lww' && ![null, read.etag].includes(await readETag(target)))
+    return { keepsOther: true, isDegraded: false }
+  const options = { query: { key64: 1 }, headers: conditionsOf(target, read), allow: [412] }
+  const response = await request('DELETE', pathOf(target), options)
+  return { ...writtenBy(response), keepsOther: (await readETag(target)) !== null }
+}
+
+/** Confirms a write, and says if it has few copies. */
+export function confirmWrite(text: string, { isDegraded }: Written): void {
+  if (isDegraded) toast(`${text} Fewer than a majority of its replicas have this change yet.`, 'warning')
+  else toast(text)
 }
 
 /** The changes of a set or a map in a merging bucket. */
@@ -122,18 +143,20 @@ type ChangesJson = {
   readonly increment?: Readonly<Record<string, number>>
 }
 
-export function editKey(target: KeyTarget, changes: ChangesJson): Promise<unknown> {
+export function editKey(target: KeyTarget, changes: ChangesJson): Promise<Written> {
   const headers = { 'Content-Type': 'application/json' }
-  return request('PATCH', pathOf(target), { query: { key64: 1 }, headers, body: JSON.stringify(changes) })
+  return request('PATCH', pathOf(target), { query: { key64: 1 }, headers, body: JSON.stringify(changes) }).then(
+    writtenBy,
+  )
 }
 
-export function incrementKey(target: KeyTarget, increment: number): Promise<unknown> {
-  return request('POST', pathOf(target), { query: { key64: 1, increment } })
+export function incrementKey(target: KeyTarget, increment: number): Promise<Written> {
+  return request('POST', pathOf(target), { query: { key64: 1, increment } }).then(writtenBy)
 }
 
 /** `ttl` is a duration, or `none`. */
-export function touchKey(target: KeyTarget, ttl: string): Promise<unknown> {
-  return request('POST', pathOf(target), { query: { key64: 1, ttl } })
+export function touchKey(target: KeyTarget, ttl: string): Promise<Written> {
+  return request('POST', pathOf(target), { query: { key64: 1, ttl } }).then(writtenBy)
 }
 
 export const isPreconditionFailure = (error: unknown): boolean =>

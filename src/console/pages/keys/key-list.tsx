@@ -1,4 +1,4 @@
-import { useEffect, useRef, useState } from 'preact/hooks'
+import { useEffect, useState } from 'preact/hooks'
 import { Badge } from '../../components/badge.tsx'
 import { Button } from '../../components/button.tsx'
 import { Icon } from '../../components/icon.tsx'
@@ -6,9 +6,11 @@ import { Empty, Loaded } from '../../components/states.tsx'
 import { formatBytes, formatDuration, plural } from '../../format.ts'
 import { submitting, useLoad } from '../../state/requests.ts'
 import { linkTo, navigate, type PageRoute, useRoute } from '../../state/router.ts'
+import { useStatus } from '../../state/status.ts'
 import { type ListedKeyJson, listKeys } from './key-api.ts'
 
 const foldersMax = 8
+const previousPagesMax = 1000
 
 /** Returns the longer prefixes, up to the next `:` or `/`, that several keys share. Largest first. */
 function foldersOf(keys: readonly ListedKeyJson[], prefix: string): string[] {
@@ -42,8 +44,13 @@ export function KeyList({ bucket, selected, changes }: Props) {
   useEffect(() => void (changes > 0 && page.reload()), [changes])
   const [typed, setTyped] = useState(prefix)
   useEffect(() => setTyped(prefix), [prefix])
-  /** The cursor of the page before each visited one. A list cannot go backwards. */
-  const previous = useRef(new Map<string, string | undefined>()).current
+  /** The cursor of the page before each visited one. A list cannot go backwards. The history keeps it for a reload. */
+  const [previous] = useState(() => new Map<string, string | undefined>(history.state))
+  useEffect(() => history.replaceState([...previous].slice(-previousPagesMax), ''), [location.hash])
+  const nowMs = useStatus()?.atMs ?? Date.now()
+  useEffect(() => {
+    if (!page.isLoading && page.value?.keys.some(({ expiresAtMs = Infinity }) => expiresAtMs < nowMs)) page.reload()
+  }, [nowMs])
   const link = (changed: PageRoute['params']): string =>
     linkTo('keys', { bucket, prefix, cursor, key: selected, ...changed })
   const search = (): void => {
@@ -103,7 +110,7 @@ export function KeyList({ bucket, selected, changes }: Props) {
                         tabIndex={listed === tabStop ? 0 : -1}
                         aria-current={listed.key === selected}
                       >
-                        <KeySummary {...listed} name={listed.key} />
+                        <KeySummary {...listed} name={listed.key} nowMs={nowMs} />
                       </a>
                     </li>
                   ))}
@@ -121,7 +128,7 @@ export function KeyList({ bucket, selected, changes }: Props) {
         <Button
           isSmall
           icon="left"
-          label="Previous page"
+          label={cursor === undefined || previous.has(cursor) ? 'Previous page' : 'First page'}
           disabled={cursor === undefined}
           onClick={() => navigate(link({ cursor: previous.get(cursor!) }))}
         />
@@ -131,7 +138,7 @@ export function KeyList({ bucket, selected, changes }: Props) {
   )
 }
 
-function KeySummary({ name, siblings, bytes, expiresAtMs }: ListedKeyJson & { name: string }) {
+function KeySummary({ name, siblings, bytes, expiresAtMs, nowMs }: ListedKeyJson & { name: string; nowMs: number }) {
   return (
     <>
       <span class="mono">{name}</span>
@@ -140,7 +147,7 @@ function KeySummary({ name, siblings, bytes, expiresAtMs }: ListedKeyJson & { na
         <small class="expiry">
           <Icon name="clock" />
           <span class="visually-hidden">expires in</span>
-          {formatDuration(expiresAtMs - Date.now())}
+          {formatDuration(expiresAtMs - nowMs)}
         </small>
       )}
       {siblings === 1 && <small>{formatBytes(bytes)}</small>}

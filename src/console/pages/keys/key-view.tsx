@@ -7,22 +7,22 @@ import { Fact } from '../../components/fact.tsx'
 import { Icon } from '../../components/icon.tsx'
 import { Notice } from '../../components/notice.tsx'
 import { Empty, Loaded } from '../../components/states.tsx'
+import { discarding } from '../../state/drafts.ts'
 import { useLoad } from '../../state/requests.ts'
 import { linkTo, navigate, useRoute } from '../../state/router.ts'
 import { may } from '../../state/session.ts'
-import { toast } from '../../state/toasts.ts'
-import { deleteKey, type KeyTarget, readKey, type VersionJson } from './key-api.ts'
+import { confirmWrite, deleteKey, type KeyTarget, readKey, type VersionJson, type Written } from './key-api.ts'
 import { MergingValue } from './merging-value.tsx'
 import { Replicas } from './replicas.tsx'
 import { Siblings } from './siblings.tsx'
 import { useChanges } from './use-changes.ts'
-import { ValueEditor } from './value-form.tsx'
+import { ValueEditor } from './value-editor.tsx'
 import { ValueView } from './value-view.tsx'
 
 /** What a delete does to writes that the page has not seen. */
 const laterWrites = {
   siblings: 'A value that another client has written since then stays.',
-  lww: 'A value that another client has written since then is deleted too.',
+  lww: 'The key is not deleted if another client has written it since then.',
   merge: 'Later changes are deleted too, except those that have not reached this site yet.',
 }
 
@@ -86,9 +86,9 @@ export function KeyView({ target, onChange }: { target: KeyTarget; onChange(): v
     setRound((last) => last + 1)
     onChange()
   }
-  const onSaved = (hasSiblings: boolean): void => {
-    if (!hasSiblings) toast('The value is saved.')
-    reload(hasSiblings ? 'Your value is saved. Their write is kept beside it.' : undefined)
+  const onSaved = (written: Written): void => {
+    if (!written.keepsOther || written.isDegraded) confirmWrite('The value is saved.', written)
+    reload(written.keepsOther ? 'Your value is saved. Their write is kept beside it.' : undefined)
   }
   const onEdited = (): void => {
     read.reload()
@@ -96,9 +96,9 @@ export function KeyView({ target, onChange }: { target: KeyTarget; onChange(): v
     onChange()
   }
   const remove = async (): Promise<void> => {
-    const hasSurvivor = await deleteKey(target, read.value!)
-    if (!hasSurvivor) toast('The key is deleted.')
-    reload(hasSurvivor ? 'Their value was not deleted.' : undefined)
+    const written = await deleteKey(target, read.value!)
+    if (!written.keepsOther) confirmWrite('The key is deleted.', written)
+    reload(written.keepsOther ? 'Their value was not deleted.' : undefined)
   }
   const content = (version: VersionJson) => {
     const props = { target, version, onSaved, onReload: () => reload() }
@@ -133,9 +133,9 @@ export function KeyView({ target, onChange }: { target: KeyTarget; onChange(): v
           </div>
           {!isEditing && (
             <div class="row">
-              <Button isSmall kind="quiet" icon="refresh" label="Reload" onClick={() => reload()} />
+              <Button isSmall kind="quiet" icon="refresh" label="Reload" onClick={discarding(reload)} />
               {mayWrite && (count === 1 || (isMerging && count === 0)) && (
-                <Button isSmall icon="edit" onClick={() => setMode('edit')}>
+                <Button isSmall icon="edit" onClick={discarding(() => setMode('edit'))}>
                   {count === 0 ? 'Write a value' : editLabel}
                 </Button>
               )}

@@ -1,8 +1,10 @@
 /** The list of keys beside the open key. The address has the bucket, the prefix, the page and the key. */
 import { useState } from 'preact/hooks'
+import { Limits } from '../../../config.ts'
 import { Button } from '../../components/button.tsx'
 import { Dialog } from '../../components/dialog.tsx'
 import { TextField, verbatim } from '../../components/field.tsx'
+import { FieldError } from '../../components/form.tsx'
 import { Card, Page } from '../../components/page.tsx'
 import { Empty, Loaded } from '../../components/states.tsx'
 import { useLoad } from '../../state/requests.ts'
@@ -11,6 +13,7 @@ import { may } from '../../state/session.ts'
 import { listBuckets } from '../buckets/bucket-api.ts'
 import type { BucketJson } from '../buckets/guarantees.ts'
 import { formatKey, parseKey } from './bytes.ts'
+import { readETag } from './key-api.ts'
 import { KeyList } from './key-list.tsx'
 import { KeyView } from './key-view.tsx'
 
@@ -73,15 +76,17 @@ function KeyBrowser({ buckets }: { buckets: readonly BucketJson[] }) {
           )}
         </div>
       )}
-      {isCreating && <NewKeyDialog onClose={() => setCreating(false)} />}
+      {isCreating && <NewKeyDialog bucket={bucket!} onClose={() => setCreating(false)} />}
     </Page>
   )
 }
 
-function NewKeyDialog({ onClose }: { onClose(): void }) {
+function NewKeyDialog({ bucket, onClose }: { bucket: BucketJson; onClose(): void }) {
   const { params } = useRoute()
   const [key, setKey] = useState(params.prefix ?? '')
-  const open = (): void => {
+  const open = async (): Promise<void> => {
+    if ((await readETag({ bucket, key })) !== null)
+      throw new FieldError('Key', 'This key has a value already. Open it from the list to change it')
     navigate(linkTo('keys', { ...params, key, new: '1' }))
     onClose()
   }
@@ -91,6 +96,7 @@ function NewKeyDialog({ onClose }: { onClose(): void }) {
         label="Key"
         hint={'Write any byte as \\xff, and a backslash as \\\\.'}
         class="mono"
+        problem={parseKey(key).length > Limits.keyBytesMax && `A key has at most ${Limits.keyBytesMax} bytes`}
         value={key}
         {...verbatim}
         onText={setKey}

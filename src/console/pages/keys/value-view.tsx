@@ -5,7 +5,7 @@ import { Fact } from '../../components/fact.tsx'
 import { Segments } from '../../components/segments.tsx'
 import { formatBytes, formatDateTime, formatDuration } from '../../format.ts'
 import { type Bytes, hexDump } from './bytes.ts'
-import { draftOf, type Format, formatsOf, textOf } from './formats.ts'
+import { draftOf, type Format, firstFormatOf, formatsOf, textOf } from './formats.ts'
 import { jsonPieces } from './json.ts'
 import type { LoadedValue } from './key-api.ts'
 
@@ -67,11 +67,11 @@ export function ValueFacts({ value: { bytes, contentType, expiresAtMs } }: { val
   )
 }
 
-export function ValueView({ value, name }: { value: LoadedValue; name: string }) {
+export function ValueView({ value, name, label = 'Value' }: { value: LoadedValue; name: string; label?: string }) {
   const { bytes } = value
   const formats = useMemo(() => formatsOf([bytes]), [bytes])
   const [chosen, setChosen] = useState<Format>()
-  const format = formats.find((each) => each === chosen) ?? formats[0]!
+  const format = formats.find((each) => each === chosen) ?? firstFormatOf(formats, value.contentType)
   const { text, isCut } = useMemo(() => excerptOf(bytes, format), [bytes, format])
   return (
     <div class="stack">
@@ -83,7 +83,7 @@ export function ValueView({ value, name }: { value: LoadedValue; name: string })
         </div>
       </div>
       {/* biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard must be able to scroll it */}
-      <section class={`value ${format}`} aria-label="Value" tabIndex={0}>
+      <section class={`value ${format}`} aria-label={label} tabIndex={0}>
         <pre>{format === 'json' ? <JsonText text={text} /> : text}</pre>
         {bytes.length === 0 && <span class="muted">The value is empty.</span>}
       </section>
