@@ -166,6 +166,16 @@ browserTest(
     await cell('7').waitFor()
     assert.deepEqual(await stored('cart'), { note: 'gift', pear: 7 })
 
+    await node.request('PATCH', pathOf('merging', 'cart'), '{"set":{"id":1234567890123456789}}', {
+      'content-type': 'application/json',
+    })
+    await cell('1234567890123456789').waitFor()
+    await changeField('Set field', 'pear', '10')
+    await cell('10').waitFor()
+    await changeField('Set field', 'note', '10')
+    await cell('"10"').waitFor()
+    assert.partialDeepStrictEqual(await stored('cart'), { note: '10', pear: 10 })
+
     await button(page, 'Replace').click()
     await editor(page).fill('{"plum":"1"}')
     await button(page, 'Save').click()

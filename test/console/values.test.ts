@@ -110,6 +110,45 @@ describe('siblings in the console', () => {
     assert.deepEqual(merged, { ...JSON.parse(carts[0]!), coupon: 'X' })
   })
 
+  const proposalOf = (...values: unknown[]) => {
+    const rows = rowsOf('json', ...values.map((value) => JSON.stringify(value)))
+    return JSON.parse(merge(rows, initialSelection(rows), 'json'))
+  }
+
+  it('proposes an item once although it has moved, and keeps records that only begin alike', () => {
+    assert.deepEqual(proposalOf(['pear', 'plum'], ['plum', 'pear']), ['pear', 'plum'])
+    const [pear, plum] = ['pear', 'plum'].map((sku) => ({ qty: 2, sku }))
+    assert.deepEqual(proposalOf([pear], [plum]), [pear, plum])
+    const [first, second] = [1, 2].map((at) => ({ type: 'click', at }))
+    assert.deepEqual(proposalOf([first], [second]), [first, second])
+  })
+
+  it('proposes each item as often as the sibling with most of them has it', () => {
+    const fruit = fc.constantFrom('pear', 'plum', 'fig', 'lime')
+    const number = fc.integer({ min: 1, max: 3 })
+    // An item, and the name by which a person would know it.
+    const item = fc.oneof(
+      fruit.map((name) => [name, name] as const),
+      fc.tuple(fruit, number).map(([sku, qty]) => [{ qty, sku }, `line ${sku}`] as const),
+      fc.tuple(fruit, number).map(([sku, qty]) => [{ sku, qty }, `line ${sku}`] as const),
+      fc.tuple(fruit, number).map(([title, id]) => [{ title, id }, `post ${id}`] as const),
+    )
+    const nameOf = (each: string | { id?: number; sku?: string }) =>
+      typeof each === 'string' ? each : each.id ? `post ${each.id}` : `line ${each.sku}`
+    const sibling = fc.option(fc.array(item, { maxLength: 6 }), { nil: undefined })
+    fc.assert(
+      fc.property(fc.array(sibling, { minLength: 2, maxLength: 4 }), (siblings) => {
+        const { items = [] } = proposalOf(...siblings.map((list) => ({ items: list?.map(([value]) => value) })))
+        const most = new Map<string, string[]>()
+        for (const list of siblings) {
+          for (const [name, equals] of Map.groupBy(list?.map(([, name]) => name) ?? [], (name) => name))
+            if (equals.length > (most.get(name)?.length ?? 0)) most.set(name, equals)
+        }
+        assert.deepEqual(items.map(nameOf).sort(), [...most.values()].flat().sort())
+      }),
+    )
+  })
+
   it('compares text by line and word, and can take several lines', () => {
     const rows = rowsOf('text', 'a\nred pear\nz', 'a\nred plum\nz', 'a\nz')
     assert.deepEqual(rows[1]!.cells, ['red pear', 'red plum', undefined])

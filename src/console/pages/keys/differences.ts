@@ -6,10 +6,17 @@
  */
 import { type Bytes, hexLines } from './bytes.ts'
 import { draftOf, type Format, textOf } from './formats.ts'
-import { closingOf, compactJson, type JsonNode, parseJson, prettyJson } from './json.ts'
+import { closingOf, type JsonNode, nameOf, parseJson, prettyJson } from './json.ts'
 
 /** Corresponding parts of all siblings. A cell is undefined if its sibling lacks the part. */
-export type DifferenceRow = { readonly cells: readonly (string | undefined)[]; readonly isSame: boolean }
+export type DifferenceRow = {
+  readonly cells: readonly (string | undefined)[]
+  readonly isSame: boolean
+  /** An earlier row has the same item. */
+  readonly isRepeat?: boolean
+  /** The row opens an object or an array. So many rows follow that are left out if it is. */
+  readonly innerRows?: number
+}
 
 /** The siblings whose cells go into the merged value, for each row. */
 export type Selection = readonly (readonly number[])[]
@@ -96,38 +103,74 @@ function textRows(texts: readonly string[]): DifferenceRow[] {
   return rows
 }
 
-const isUnique = (items: readonly string[]): boolean => new Set(items).size === items.length
+/** Prints a node so that the order of members does not count. */
+function canonical(node: JsonNode): string {
+  const parts = node.children?.map(canonical)
+  return `${node.label}${node.token}${(node.token === '{' ? parts!.sort() : parts) ?? ''};`
+}
 
-/** Returns the corresponding children of objects or of arrays. Undefined if a name is repeated. */
-function alignChildren(nodes: readonly JsonNode[]): (JsonNode | undefined)[][] | undefined {
-  const lists = nodes.map(({ children }) => children!)
-  if (nodes[0]!.token === '{') {
-    const byName = lists.map((list) => new Map(list.map((child) => [JSON.parse(child.label.slice(0, -2)), child])))
-    if (byName.some((members, at) => members.size !== lists[at]!.length)) return undefined
-    const names = new Set(byName.flatMap((members) => [...members.keys()]))
-    return [...names].map((name) => byName.map((members) => members.get(name)))
-  }
-  // Records usually begin with their id. Then a changed record is one item, and not two.
-  const idOf = (item: JsonNode): string => compactJson((item.token === '{' && item.children![0]) || item)
-  const ids = lists.map((list) => list.map(idOf))
-  const slots = align(ids.every(isUnique) ? ids : lists.map((list) => list.map(compactJson)))
-  return slots.map(({ indexes }) => indexes.map((index, at) => (index === undefined ? undefined : lists[at]![index])))
+/**
+ * Returns what makes an item of an array the same in all siblings: the id of a record, or else all
+ * of it but its quantity. Any other guess could take two items for one, and lose one of them.
+ */
+function identityOf(item: JsonNode): string {
+  if (item.token !== '{') return canonical(item)
+  const id = item.children!.find((member) => /^(_?id|uuid)$/i.test(nameOf(member)))
+  const rest = item.children!.filter((member) => !/^(count|qty|quantity)$/i.test(nameOf(member)))
+  return canonical(rest.length === 0 ? item : { ...item, children: id ? [id] : rest })
+}
+
+/** A child in each sibling. `isRepeat`: another sibling has it at an earlier place. */
+type Child = { readonly nodes: (JsonNode | undefined)[]; readonly isRepeat?: boolean }
+
+/** Returns undefined if a name is repeated. */
+function alignMembers(lists: readonly (readonly JsonNode[])[]): Child[] | undefined {
+  const byName = lists.map((list) => new Map(list.map((child) => [nameOf(child), child])))
+  if (byName.some((members, at) => members.size !== lists[at]!.length)) return undefined
+  const names = new Set(byName.flatMap((members) => [...members.keys()]))
+  return [...names].map((name) => ({ nodes: byName.map((members) => members.get(name)) }))
+}
+
+function alignItems(lists: readonly (readonly JsonNode[])[]): Child[] {
+  // A list may have an item twice on purpose, so equal items are numbered.
+  const identities = lists.map((list) => {
+    const counts = new Map<string, number>()
+    return list.map(identityOf).map((identity) => {
+      counts.set(identity, (counts.get(identity) ?? 0) + 1)
+      return `${counts.get(identity)} ${identity}`
+    })
+  })
+  const slots = align(identities)
+  const byItem = Map.groupBy(slots, ({ item }) => item)
+  const nodesAt = (places: readonly Slot[]): Child['nodes'] =>
+    lists.map((list, at) => places.map(({ indexes }) => list[indexes[at] ?? -1]).find(Boolean))
+  return slots.flatMap((slot): Child[] => {
+    const places = byItem.get(slot.item)!
+    const nodes = nodesAt(places)
+    const isRepeat = slot !== places[0]
+    // An item that has only moved is offered at each place. One that has also changed is compared at the first.
+    if (places.length === 1 || new Set(nodes.flatMap((node) => (node ? canonical(node) : []))).size === 1)
+      return [{ nodes: nodesAt([slot]), isRepeat }]
+    return isRepeat ? [] : [{ nodes }]
+  })
 }
 
 /** Returns rows without the commas between members, which depend on what is taken. */
-function jsonRows(nodes: readonly (JsonNode | undefined)[], indent: string): DifferenceRow[] {
-  const first = nodes[0]
-  const isSameKind = nodes.every(
-    (node): node is JsonNode => node?.children !== undefined && node.token === first?.token,
-  )
-  const children = isSameKind ? alignChildren(nodes) : undefined
-  if (first === undefined || children === undefined || children.length === 0)
-    return [rowOf(nodes.map((node) => node && prettyJson(node, indent)))]
-  return [
-    rowOf(nodes.map(() => `${indent}${first.label}${first.token}`)),
-    ...children.flatMap((members) => jsonRows(members, `${indent}  `)),
+function jsonRows({ nodes, isRepeat = false }: Child, indent: string): DifferenceRow[] {
+  const present = nodes.filter((node) => node !== undefined)
+  const first = present[0]!
+  const isSameKind = present.every(({ children, token }) => children !== undefined && token === first.token)
+  const lists = nodes.map((node) => node?.children ?? [])
+  const alignChildren = first.token === '{' ? alignMembers : alignItems
+  const children = isSameKind && present.length > 1 && !isRepeat ? alignChildren(lists) : undefined
+  if (children === undefined || children.length === 0)
+    return [{ ...rowOf(nodes.map((node) => node && prettyJson(node, indent))), isRepeat }]
+  const inner = [
+    ...children.flatMap((child) => jsonRows(child, `${indent}  `)),
     rowOf(nodes.map(() => `${indent}${closingOf(first)}`)),
   ]
+  const opening = rowOf(nodes.map((node) => node && `${indent}${first.label}${first.token}`))
+  return [{ ...opening, innerRows: inner.length }, ...inner]
 }
 
 /** Aligns siblings. The format must be one of `editFormatsOf`. */
@@ -135,16 +178,16 @@ export function compare(values: readonly Bytes[], format: Format): DifferenceRow
   if (format === 'text') return textRows(values.map((bytes) => draftOf(bytes, 'text')))
   if (format === 'json') {
     const roots = values.map((bytes) => parseJson(textOf(bytes)!))
-    return jsonRows(roots, '')
+    return jsonRows({ nodes: roots }, '')
   }
   const lists = values.map((bytes) => hexLines(bytes, hexRowBytes))
   const length = Math.max(...lists.map((lines) => lines.length))
   return Array.from({ length }, (_, row) => rowOf(lists.map((lines) => lines[row])))
 }
 
-/** Takes each part from the first sibling that has it. So a part that only one sibling has is kept. */
+/** Takes each part once, from the first sibling that has it. So a part that only one sibling has is kept. */
 export function initialSelection(rows: readonly DifferenceRow[]): Selection {
-  return rows.map(({ cells }) => [cells.findIndex((cell) => cell !== undefined)])
+  return rows.map(({ cells, isRepeat }) => (isRepeat ? [] : [cells.findIndex((cell) => cell !== undefined)]))
 }
 
 /** Whether the merged value has this cell's text, from this sibling or from an equal one. */
@@ -165,7 +208,12 @@ export function toggle(
 
 /** Returns the merged value as the text of an editor. */
 export function merge(rows: readonly DifferenceRow[], selection: Selection, format: Format): string {
-  const parts = rows.flatMap(({ cells }, at) => selection[at]!.map((column) => cells[column]!))
+  const parts: string[] = []
+  for (let at = 0; at < rows.length; at++) {
+    const [{ cells, innerRows = 0 }, taken] = [rows[at]!, selection[at]!]
+    parts.push(...taken.map((column) => cells[column]!))
+    if (taken.length === 0) at += innerRows
+  }
   if (format !== 'json') return parts.join('\n')
   const isLast = (at: number): boolean => /^\s*[}\]]/.test(parts[at + 1] ?? ']')
   return parts.map((part, at) => ('{['.includes(part.at(-1)!) || isLast(at) ? part : `${part},`)).join('\n')

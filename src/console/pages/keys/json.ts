@@ -47,6 +47,9 @@ export function parseJson(text: string): JsonNode | undefined {
   return root.children[0]
 }
 
+/** Returns the name of a member of an object. */
+export const nameOf = ({ label }: JsonNode): string => JSON.parse(label.slice(0, -2))
+
 export function closingOf({ token }: JsonNode): string {
   return token === '{' ? '}' : ']'
 }

@@ -136,18 +136,23 @@ export function confirmWrite(text: string, { isDegraded }: Written): void {
 }
 
 /** The changes of a set or a map in a merging bucket. */
-type ChangesJson = {
+export type ChangesJson = {
   readonly add?: readonly string[]
   readonly remove?: readonly string[]
-  readonly set?: Readonly<Record<string, string>>
   readonly increment?: Readonly<Record<string, number>>
 }
 
-export function editKey(target: KeyTarget, changes: ChangesJson): Promise<Written> {
+function patchKey(target: KeyTarget, body: string): Promise<Written> {
   const headers = { 'Content-Type': 'application/json' }
-  return request('PATCH', pathOf(target), { query: { key64: 1 }, headers, body: JSON.stringify(changes) }).then(
-    writtenBy,
-  )
+  return request('PATCH', pathOf(target), { query: { key64: 1 }, headers, body }).then(writtenBy)
+}
+
+export const editKey = (target: KeyTarget, changes: ChangesJson): Promise<Written> =>
+  patchKey(target, JSON.stringify(changes))
+
+/** `json` is sent as it is, so a long number keeps its digits. */
+export function setField(target: KeyTarget, name: string, json: string): Promise<Written> {
+  return patchKey(target, `{"set":{${JSON.stringify(name)}:${json}}}`)
 }
 
 export function incrementKey(target: KeyTarget, increment: number): Promise<Written> {

@@ -3,25 +3,39 @@
  * changes of other clients stay.
  */
 import type { ComponentChildren } from 'preact'
-import { useMemo, useState } from 'preact/hooks'
+import { useEffect, useMemo, useState } from 'preact/hooks'
 import { Button } from '../../components/button.tsx'
-import { TextField, verbatim } from '../../components/field.tsx'
+import { Field, TextField, verbatim } from '../../components/field.tsx'
+import { FieldError, Form, SubmitButton } from '../../components/form.tsx'
 import { ErrorNotice } from '../../components/notice.tsx'
 import { Segments } from '../../components/segments.tsx'
 import { type Column, Table } from '../../components/table.tsx'
-import { type AsyncAction, submitting, useAction } from '../../state/requests.ts'
+import { discarding } from '../../state/drafts.ts'
+import { useAction } from '../../state/requests.ts'
+import { ttlOf, ttlProblem } from '../buckets/ttl.ts'
 import { decodeUtf8 } from './bytes.ts'
-import { editKey, incrementKey, type KeyTarget, type LoadedValue, touchKey } from './key-api.ts'
+import { compactJson, jsonProblem, nameOf, parseJson } from './json.ts'
+import {
+  type ChangesJson,
+  confirmWrite,
+  editKey,
+  incrementKey,
+  type KeyTarget,
+  type LoadedValue,
+  setField,
+  touchKey,
+  type Written,
+} from './key-api.ts'
 import { ValueFacts, ValueView } from './value-view.tsx'
 
 const kindNames = { counter: 'Counter', set: 'Set', map: 'Map' }
 type Kind = keyof typeof kindNames
 
 /** A member of a set has no value. */
-type Row = readonly [name: string, value?: string]
+type Row = readonly [name: string, json?: string]
 
-/** Runs a request, and then reads the key again. */
-type Change = AsyncAction<[send: () => Promise<unknown>]>
+/** Waits for a request, and then reads the key again. */
+type Change = (request: Promise<Written>) => Promise<void>
 
 const firstRowsMax = 100
 
@@ -30,13 +44,14 @@ const isInteger = (text: string | undefined): boolean => /^(0|-?[1-9]\d*)$/.test
 /** Returns undefined for a value that can only be replaced as a whole. */
 function kindOf({ contentType, bytes }: LoadedValue): Kind | undefined {
   if (contentType === 'application/vnd.sunwise.set+json') return 'set'
-  if (contentType === 'application/vnd.sunwise.hash+json') return 'map'
+  // A map may be nested too deeply to be shown by field.
+  if (contentType === 'application/vnd.sunwise.hash+json') return parseJson(decodeUtf8(bytes)!) && 'map'
   return isInteger(decodeUtf8(bytes)) ? 'counter' : undefined
 }
 
-function amountOf(text: string): number {
+function amountOf(label: string, text: string): number {
   if (isInteger(text.trim()) && Number.isSafeInteger(Number(text))) return Number(text)
-  throw new Error('An increment needs a whole number, such as 1 or -5')
+  throw new FieldError(label, 'An increment needs a whole number, such as 1 or -5')
 }
 
 type Props = {
@@ -47,60 +62,68 @@ type Props = {
   onChanged(): void
 }
 
+/** The value of a field is its JSON, with the digits and the quotes that are stored. */
+function rowsOf({ bytes }: LoadedValue): Row[] {
+  const { token, children = [] } = parseJson(decodeUtf8(bytes)!)!
+  const rows = children.map(
+    (child): Row => (token === '[' ? [JSON.parse(child.token)] : [nameOf(child), compactJson({ ...child, label: '' })]),
+  )
+  const { compare } = new Intl.Collator('en', { numeric: true })
+  return rows.sort(([a], [b]) => compare(a, b))
+}
+
 export function MergingValue({ target, value, mayWrite, onChanged }: Props) {
-  const [newKind, setNewKind] = useState<Kind>('counter')
-  const kind = value ? kindOf(value) : newKind
-  const change: Change = useAction(async (send) => {
-    await send()
-    // If this change has removed the last member or field, its form stays.
-    if (kind) setNewKind(kind)
+  // If the key loses its value, its form stays.
+  const [lastKind, setKind] = useState<Kind>('counter')
+  const kind = value ? kindOf(value) : lastKind
+  useEffect(() => kind && setKind(kind), [kind])
+  const hasRows = value !== undefined && (kind === 'set' || kind === 'map')
+  const rows = useMemo(() => (hasRows ? rowsOf(value) : []), [value])
+  const change: Change = async (request) => {
+    const written = await request
+    if (written.isDegraded) confirmWrite('The change is saved.', written)
     onChanged()
-  })
+  }
   const forms = { target, change }
   return (
     <div class="stack">
-      {value && (kind === 'set' || kind === 'map') && <Rows {...forms} value={value} kind={kind} mayWrite={mayWrite} />}
-      {value && kind !== 'set' && kind !== 'map' && <ValueView value={value} name={target.key} />}
+      {hasRows && <Rows {...forms} value={value} rows={rows} kind={kind} mayWrite={mayWrite} />}
+      {value && !hasRows && <ValueView value={value} name={target.key} />}
       {!value && (
         <div class="value-bar">
           <p class="muted">This key has no value. The first change creates it.</p>
-          <Segments label="Type" options={kindNames} value={newKind} onChange={setNewKind} />
+          <Segments
+            label="Type"
+            options={kindNames}
+            value={lastKind}
+            onChange={(next) => discarding(() => setKind(next))()}
+          />
         </div>
       )}
       {mayWrite && kind === 'counter' && <CounterForm {...forms} />}
       {mayWrite && kind === 'set' && <MemberForm {...forms} />}
-      {mayWrite && kind === 'map' && <FieldForm {...forms} />}
+      {mayWrite && kind === 'map' && <FieldForm {...forms} rows={rows} />}
       {mayWrite && value && <ExpiryForm {...forms} expires={value.expiresAtMs !== undefined} />}
-      <ErrorNotice error={change.error} />
     </div>
   )
 }
 
 type FormProps = { target: KeyTarget; change: Change }
-type RowsProps = FormProps & { value: LoadedValue; kind: 'set' | 'map'; mayWrite: boolean }
+type RowsProps = FormProps & { value: LoadedValue; rows: readonly Row[]; kind: 'set' | 'map'; mayWrite: boolean }
 
-function Rows({ target, change, value, kind, mayWrite }: RowsProps) {
+function Rows({ target, change, value, rows, kind, mayWrite }: RowsProps) {
   const [showsAll, setShowsAll] = useState(false)
-  const rows = useMemo((): Row[] => {
-    const json = JSON.parse(decodeUtf8(value.bytes)!)
-    const textOf = (field: unknown): string => (typeof field === 'string' ? field : JSON.stringify(field))
-    const all: Row[] =
-      kind === 'set'
-        ? json.map((member: string) => [member])
-        : Object.entries(json).map(([name, field]) => [name, textOf(field)])
-    const { compare } = new Intl.Collator('en', { numeric: true })
-    return all.sort(([a], [b]) => compare(a, b))
-  }, [value])
-  const buttons = ([name, text]: Row) => (
+  const edit = useAction((changes: ChangesJson) => change(editKey(target, changes)))
+  const buttons = ([name, json]: Row) => (
     <div class="row">
-      {isInteger(text) && (
+      {isInteger(json?.replace(/^"(.*)"$/, '$1')) && (
         <Button
           isSmall
           kind="quiet"
           icon="plus"
           label={`Add 1 to ${name}`}
-          disabled={change.isBusy}
-          onClick={() => change.run(() => editKey(target, { increment: { [name]: 1 } }))}
+          disabled={edit.isBusy}
+          onClick={() => edit.run({ increment: { [name]: 1 } })}
         />
       )}
       <Button
@@ -108,8 +131,8 @@ function Rows({ target, change, value, kind, mayWrite }: RowsProps) {
         kind="quiet"
         icon="close"
         label={`Remove ${name}`}
-        disabled={change.isBusy}
-        onClick={() => change.run(() => editKey(target, { remove: [name] }))}
+        disabled={edit.isBusy}
+        onClick={() => edit.run({ remove: [name] })}
       />
     </div>
   )
@@ -123,83 +146,107 @@ function Rows({ target, change, value, kind, mayWrite }: RowsProps) {
       <div class="merging-rows">
         <Table label={kind === 'set' ? 'Members' : 'Fields'} columns={columns} rows={shown} keyOf={([name]) => name} />
       </div>
+      <ErrorNotice error={edit.error} />
       {shown.length < rows.length && <Button onClick={() => setShowsAll(true)}>Show all {rows.length}</Button>}
     </>
   )
 }
 
-type ChangeFormProps = { change: Change; send(): Promise<unknown>; children: ComponentChildren }
+type ChangeFormProps = Pick<FormProps, 'change'> & {
+  /** Gets the `value` of the button that was used. */
+  send(button: string | undefined): Promise<Written>
+  buttons: ComponentChildren
+  children: ComponentChildren
+}
 
-function ChangeForm({ change, send, children }: ChangeFormProps) {
-  return (
-    <form class="merging-form" onSubmit={submitting(() => change.run(send))}>
-      {children}
-    </form>
-  )
+function ChangeForm({ change, send, ...form }: ChangeFormProps) {
+  return <Form {...form} class="merging-form" onSubmit={(button) => change(send(button))} />
 }
 
 function CounterForm({ target, change }: FormProps) {
   const [amount, setAmount] = useState('1')
+  const send = () => incrementKey(target, amountOf('Amount', amount))
   return (
-    <ChangeForm change={change} send={() => incrementKey(target, amountOf(amount))}>
+    <ChangeForm change={change} send={send} buttons={<SubmitButton kind="normal">Increment</SubmitButton>}>
       <TextField required label="Amount" {...verbatim} value={amount} onText={setAmount} />
-      <Button type="submit" disabled={change.isBusy}>
-        Increment
-      </Button>
     </ChangeForm>
   )
 }
 
 function MemberForm({ target, change }: FormProps) {
   const [member, setMember] = useState('')
+  const send = async (): Promise<Written> => {
+    const written = await editKey(target, { add: [member] })
+    // The user may have typed the next one meanwhile.
+    setMember((typed) => (typed === member ? '' : typed))
+    return written
+  }
   return (
-    <ChangeForm change={change} send={() => editKey(target, { add: [member] }).then(() => setMember(''))}>
+    <ChangeForm change={change} send={send} buttons={<SubmitButton kind="normal">Add member</SubmitButton>}>
       <TextField required label="Member" {...verbatim} value={member} onText={setMember} />
-      <Button type="submit" disabled={change.isBusy}>
-        Add member
-      </Button>
     </ChangeForm>
   )
 }
 
-function FieldForm({ target, change }: FormProps) {
+const fieldTypes = { text: 'Text', json: 'Number or other JSON' }
+
+function FieldForm({ target, change, rows }: FormProps & { rows: readonly Row[] }) {
   const [name, setName] = useState('')
   const [text, setText] = useState('')
-  const increment = () => editKey(target, { increment: { [name]: amountOf(text) } })
-  return (
-    <ChangeForm change={change} send={() => editKey(target, { set: { [name]: text } })}>
-      <TextField required label="Field" {...verbatim} value={name} onText={setName} />
-      <TextField label="Value or amount" {...verbatim} value={text} onText={setText} />
-      <Button type="submit" disabled={change.isBusy || name === ''}>
-        Set field
-      </Button>
-      <Button disabled={change.isBusy || name === ''} onClick={() => change.run(increment)}>
+  const [chosen, setChosen] = useState<string>()
+  // A field keeps its type unless the user chooses another.
+  const type = chosen ?? (rows.some(([each, json]) => each === name && !json!.startsWith('"')) ? 'json' : 'text')
+  const label = 'Value or amount'
+  const send = (button: string | undefined): Promise<Written> => {
+    if (button === 'increment') return editKey(target, { increment: { [name]: amountOf(label, text) } })
+    if (type === 'json' && jsonProblem(text) !== undefined)
+      throw new FieldError(label, 'This is not a number or other JSON. To store it as it is, choose the type Text')
+    return setField(target, name, type === 'json' ? text : JSON.stringify(text))
+  }
+  const buttons = (
+    <>
+      <SubmitButton kind="normal">Set field</SubmitButton>
+      <SubmitButton kind="normal" value="increment">
         Increment field
-      </Button>
+      </SubmitButton>
+    </>
+  )
+  return (
+    <ChangeForm change={change} send={send} buttons={buttons}>
+      <TextField required label="Field" {...verbatim} value={name} onText={setName} />
+      <TextField label={label} {...verbatim} value={text} onText={setText} />
+      <Field label="Type of the value">
+        <select value={type} onChange={({ currentTarget }) => setChosen(currentTarget.value)}>
+          {Object.entries(fieldTypes).map(([value, title]) => (
+            <option value={value}>{title}</option>
+          ))}
+        </select>
+      </Field>
     </ChangeForm>
   )
 }
 
 function ExpiryForm({ target, change, expires }: FormProps & { expires: boolean }) {
   const [ttl, setTtl] = useState('')
+  const keep = useAction(() => change(touchKey(target, 'none')))
+  const buttons = (
+    <>
+      <SubmitButton kind="normal">Set expiry</SubmitButton>
+      {expires && <Button onClick={keep.run}>Never expire</Button>}
+    </>
+  )
   return (
-    <ChangeForm change={change} send={() => touchKey(target, ttl.trim())}>
+    <ChangeForm change={change} send={() => touchKey(target, ttlOf(ttl))} buttons={buttons}>
       <TextField
         required
         label="Time to live"
         placeholder="30s, 15m, 2h or 7d"
+        problem={ttlProblem(ttl)}
         {...verbatim}
         value={ttl}
         onText={setTtl}
       />
-      <Button type="submit" disabled={change.isBusy}>
-        Set expiry
-      </Button>
-      {expires && (
-        <Button disabled={change.isBusy} onClick={() => change.run(() => touchKey(target, 'none'))}>
-          Never expire
-        </Button>
-      )}
+      <ErrorNotice error={keep.error} />
     </ChangeForm>
   )
 }

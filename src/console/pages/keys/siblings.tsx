@@ -5,6 +5,7 @@ import { lastExpiryOf } from '../../../base/key-state.ts'
 import { Button } from '../../components/button.tsx'
 import { Dialog } from '../../components/dialog.tsx'
 import { formatBytes, formatCount, plural } from '../../format.ts'
+import { discarding } from '../../state/drafts.ts'
 import { type Bytes, hexLines } from './bytes.ts'
 import { DifferenceRows } from './difference-rows.tsx'
 import {
@@ -49,7 +50,7 @@ export function Siblings(props: Props) {
             {props.mayWrite ? advice : 'Resolving them needs the role write.'}
           </p>
         </div>
-        <FormatChoice formats={formats} value={format} onChange={setFormat} />
+        <FormatChoice formats={formats} value={format} onChange={(next) => discarding(() => setFormat(next))()} />
       </div>
       {isComparable ? (
         <Merge key={format} {...props} rows={rows} format={format} />
@@ -92,7 +93,7 @@ function Merge({ rows, format, ...props }: Props & { rows: readonly DifferenceRo
   const [edited, setEdited] = useState<string>()
   const text = edited ?? merge(rows, selection, format)
   const leftOut = rows.flatMap((row, at) =>
-    row.cells.filter((cell, column) => cell !== undefined && !isTaken(row, selection[at]!, column)),
+    row.cells.filter((cell, column) => cell !== undefined && !row.isRepeat && !isTaken(row, selection[at]!, column)),
   ).length
   const onToggle = (row: number, column: number): void =>
     setSelection(selection.with(row, toggle(rows[row]!, selection[row]!, column, format)))
@@ -157,7 +158,7 @@ function SiblingTable({ target, version, mayWrite, onSaved, children }: Props & 
                     <strong>Sibling {column + 1}</strong>
                     <DownloadButton bytes={value.bytes} name={`sibling ${column + 1}`} />
                     {mayWrite && (
-                      <Button isSmall label={`Keep sibling ${column + 1}`} onClick={() => setKept(column)}>
+                      <Button isSmall label={`Keep sibling ${column + 1}`} onClick={discarding(() => setKept(column))}>
                         Keep
                       </Button>
                     )}
