@@ -90,20 +90,20 @@ function conditionsOf({ bucket }: KeyTarget, { context, etag }: VersionJson): Re
 /** `ttl` replaces `expiresAtMs`. It is a duration, `none`, or empty for the bucket's default. */
 export type NewValue = LoadedValue & { readonly ttl?: string | undefined }
 
-export type Written = {
+export type KeyWritten = {
   /** Another write came between the read and this one, and its value stays. */
   readonly keepsOther: boolean
   /** Fewer than a majority of the replicas have the write. */
   readonly isDegraded: boolean
 }
 
-const writtenBy = ({ headers }: Response): Written => ({
+const writtenBy = ({ headers }: Response): KeyWritten => ({
   keepsOther: headers.has('Sunwise-Siblings'),
   isDegraded: headers.has('Sunwise-Degraded'),
 })
 
 /** Replaces the values of `read`. */
-export async function writeKey(target: KeyTarget, read: VersionJson, value: NewValue): Promise<Written> {
+export async function writeKey(target: KeyTarget, read: VersionJson, value: NewValue): Promise<KeyWritten> {
   const { bytes, contentType, expiresAtMs } = value
   // Without `none`, a value that never expired would get the bucket's time to live.
   const { ttl = expiresAtMs === undefined ? 'none' : undefined } = value
@@ -121,7 +121,7 @@ export async function writeKey(target: KeyTarget, read: VersionJson, value: NewV
 }
 
 /** Deletes the values of `read`. */
-export async function deleteKey(target: KeyTarget, read: VersionJson): Promise<Written> {
+export async function deleteKey(target: KeyTarget, read: VersionJson): Promise<KeyWritten> {
   if (target.bucket.conflict === 'lww' && ![null, read.etag].includes(await readETag(target)))
     return { keepsOther: true, isDegraded: false }
   const options = { query: { key64: 1 }, headers: conditionsOf(target, read), allow: [412] }
@@ -130,7 +130,7 @@ export async function deleteKey(target: KeyTarget, read: VersionJson): Promise<W
 }
 
 /** Confirms a write, and says if it has few copies. */
-export function confirmWrite(text: string, { isDegraded }: Written): void {
+export function confirmWrite(text: string, { isDegraded }: KeyWritten): void {
   if (isDegraded) toast(`${text} Fewer than a majority of its replicas have this change yet.`, 'warning')
   else toast(text)
 }
@@ -142,25 +142,25 @@ export type ChangesJson = {
   readonly increment?: Readonly<Record<string, number>>
 }
 
-function patchKey(target: KeyTarget, body: string): Promise<Written> {
+function patchKey(target: KeyTarget, body: string): Promise<KeyWritten> {
   const headers = { 'Content-Type': 'application/json' }
   return request('PATCH', pathOf(target), { query: { key64: 1 }, headers, body }).then(writtenBy)
 }
 
-export const editKey = (target: KeyTarget, changes: ChangesJson): Promise<Written> =>
+export const editKey = (target: KeyTarget, changes: ChangesJson): Promise<KeyWritten> =>
   patchKey(target, JSON.stringify(changes))
 
 /** `json` is sent as it is, so a long number keeps its digits. */
-export function setField(target: KeyTarget, name: string, json: string): Promise<Written> {
+export function setField(target: KeyTarget, name: string, json: string): Promise<KeyWritten> {
   return patchKey(target, `{"set":{${JSON.stringify(name)}:${json}}}`)
 }
 
-export function incrementKey(target: KeyTarget, increment: number): Promise<Written> {
+export function incrementKey(target: KeyTarget, increment: number): Promise<KeyWritten> {
   return request('POST', pathOf(target), { query: { key64: 1, increment } }).then(writtenBy)
 }
 
 /** `ttl` is a duration, or `none`. */
-export function touchKey(target: KeyTarget, ttl: string): Promise<Written> {
+export function touchKey(target: KeyTarget, ttl: string): Promise<KeyWritten> {
   return request('POST', pathOf(target), { query: { key64: 1, ttl } }).then(writtenBy)
 }
 

@@ -11,7 +11,7 @@ import { discarding } from '../../state/drafts.ts'
 import { useLoad } from '../../state/requests.ts'
 import { linkTo, navigate, useRoute } from '../../state/router.ts'
 import { may } from '../../state/session.ts'
-import { confirmWrite, deleteKey, type KeyTarget, readKey, type VersionJson, type Written } from './key-api.ts'
+import { confirmWrite, deleteKey, type KeyTarget, type KeyWritten, readKey, type VersionJson } from './key-api.ts'
 import { MergingValue } from './merging-value.tsx'
 import { Replicas } from './replicas.tsx'
 import { Siblings } from './siblings.tsx'
@@ -86,7 +86,7 @@ export function KeyView({ target, onChange }: { target: KeyTarget; onChange(): v
     setRound((last) => last + 1)
     onChange()
   }
-  const onSaved = (written: Written): void => {
+  const onSaved = (written: KeyWritten): void => {
     if (!written.keepsOther || written.isDegraded) confirmWrite('The value is saved.', written)
     reload(written.keepsOther ? 'Your value is saved. Their write is kept beside it.' : undefined)
   }

@@ -21,10 +21,10 @@ import {
   editKey,
   incrementKey,
   type KeyTarget,
+  type KeyWritten,
   type LoadedValue,
   setField,
   touchKey,
-  type Written,
 } from './key-api.ts'
 import { ValueFacts, ValueView } from './value-view.tsx'
 
@@ -35,7 +35,7 @@ type Kind = keyof typeof kindNames
 type Row = readonly [name: string, json?: string]
 
 /** Waits for a request, and then reads the key again. */
-type Change = (request: Promise<Written>) => Promise<void>
+type Change = (request: Promise<KeyWritten>) => Promise<void>
 
 const firstRowsMax = 100
 
@@ -154,7 +154,7 @@ function Rows({ target, change, value, rows, kind, mayWrite }: RowsProps) {
 
 type ChangeFormProps = Pick<FormProps, 'change'> & {
   /** Gets the `value` of the button that was used. */
-  send(button: string | undefined): Promise<Written>
+  send(button: string | undefined): Promise<KeyWritten>
   buttons: ComponentChildren
   children: ComponentChildren
 }
@@ -175,7 +175,7 @@ function CounterForm({ target, change }: FormProps) {
 
 function MemberForm({ target, change }: FormProps) {
   const [member, setMember] = useState('')
-  const send = async (): Promise<Written> => {
+  const send = async (): Promise<KeyWritten> => {
     const written = await editKey(target, { add: [member] })
     // The user may have typed the next one meanwhile.
     setMember((typed) => (typed === member ? '' : typed))
@@ -197,7 +197,7 @@ function FieldForm({ target, change, rows }: FormProps & { rows: readonly Row[] 
   // A field keeps its type unless the user chooses another.
   const type = chosen ?? (rows.some(([each, json]) => each === name && !json!.startsWith('"')) ? 'json' : 'text')
   const label = 'Value or amount'
-  const send = (button: string | undefined): Promise<Written> => {
+  const send = (button: string | undefined): Promise<KeyWritten> => {
     if (button === 'increment') return editKey(target, { increment: { [name]: amountOf(label, text) } })
     if (type === 'json' && jsonProblem(text) !== undefined)
       throw new FieldError(label, 'This is not a number or other JSON. To store it as it is, choose the type Text')

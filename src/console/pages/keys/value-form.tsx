@@ -13,11 +13,11 @@ import { breaksJsonType } from './formats.ts'
 import {
   isPreconditionFailure,
   type KeyTarget,
+  type KeyWritten,
   keepsSiblings,
   type LoadedValue,
   readKey,
   type VersionJson,
-  type Written,
   writeKey,
 } from './key-api.ts'
 import { hasOnly, NewerNotice, useNewer } from './newer-version.tsx'
@@ -26,7 +26,7 @@ import { hasOnly, NewerNotice, useNewer } from './newer-version.tsx'
 export type KeyProps = {
   target: KeyTarget
   version: VersionJson
-  onSaved(written: Written): void
+  onSaved(written: KeyWritten): void
   onReload(): void
 }
 
