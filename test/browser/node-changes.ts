@@ -1,6 +1,7 @@
 /** The console follows nodes that die, return and join, without a reload. */
 import assert from 'node:assert/strict'
 import type { Page } from 'playwright-core'
+import type { ClusterStatus } from '../../src/cluster/status.ts'
 import { until } from '../support/wait.ts'
 import { browserTest } from './browser-test.ts'
 
@@ -41,6 +42,39 @@ browserTest('Console: a killed node shows within three seconds, and so does its 
   t.diagnostic(`up after ${upMs} ms`)
   assert.ok(upMs < 3000, `${upMs} ms`)
   await partitions(page, 'healthy', 'all').waitFor()
+})
+
+browserTest('Console: colours and the focus stay when a node joins (nightly)', async ({ page, open }) => {
+  let joiner: string | undefined
+  await page.route(/\/v1\/status/, async (route) => {
+    const response = await route.fetch()
+    const status: ClusterStatus = await response.json()
+    const added = joiner ? [{ ...status.nodes[0]!, nodeId: 'joiner', name: joiner, state: 'joining' }] : []
+    const nodes = [...status.nodes, ...added].sort((a, b) => a.name.localeCompare(b.name))
+    await route.fulfill({ response, json: { ...status, nodes } })
+  })
+  const colors = (...names: string[]) =>
+    Promise.all(names.map((name) => nodeIn(page, name, 'up').locator('.swatch').getAttribute('style')))
+  await open('/')
+  const before = await colors('db1', 'db2', 'db3')
+  for (const [title, control] of [
+    ['Overview', page.getByRole('slider', { name: 'Memory' })],
+    ['Ring', page.getByRole('slider', { name: 'Partition' })],
+    ['Ring', nodeIn(page, 'db1', 'up').getByRole('link')],
+  ] as const) {
+    await goTo(page, title)
+    await control.focus()
+    // A new node goes by its id until its name is known, so its place in the list changes.
+    for (joiner of ['a1', 'db4']) {
+      await nodeIn(page, joiner, 'up').waitFor()
+      assert.deepEqual(await colors('db1', 'db2', 'db3'), before)
+      assert.ok(!before.includes((await colors(joiner))[0]!), 'The new node has a colour of its own')
+      assert.equal(await control.and(page.locator(':focus')).count(), 1, `${control} has the focus`)
+    }
+    joiner = undefined
+    await nodeIn(page, 'db4', 'up').waitFor({ state: 'detached' })
+  }
+  await page.unrouteAll({ behavior: 'wait' })
 })
 
 browserTest('Console: the ring shows data that moves to a new node (nightly)', async ({ cluster, page, open }) => {

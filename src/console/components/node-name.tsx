@@ -2,13 +2,26 @@ import type { NodeStatus } from '../../cluster/status.ts'
 import { capitalized, formatDuration } from '../format.ts'
 import { feed } from '../state/status.ts'
 import { Badge, type Tone } from './badge.tsx'
+import { assignColors, type NodeColors, shorten } from './node-labels.ts'
 
-const nodeColorCount = 8
+let colors: NodeColors = new Map()
+feed.subscribe(() => {
+  const { status } = feed.value
+  if (status)
+    colors = assignColors(
+      colors,
+      status.nodes.map(({ nodeId }) => nodeId),
+    )
+})
 
 /** Returns the colour that a node has on all pages. */
 export function nodeColor(nodeId: string): string {
-  const index = feed.value.status?.nodes.findIndex((node) => node.nodeId === nodeId) ?? -1
-  return index === -1 ? 'var(--muted)' : `var(--node-${index % nodeColorCount})`
+  return colors.has(nodeId) ? `var(--node-${colors.get(nodeId)})` : 'var(--muted)'
+}
+
+/** Returns the name of a node for a picture, which has no space for a whole host name. */
+export function shortNodeName(name: string): string {
+  return shorten(name, feed.value.status?.nodes.map((node) => node.name) ?? [])
 }
 
 export function Swatch({ color }: { color: string }) {

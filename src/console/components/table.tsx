@@ -1,4 +1,5 @@
-import type { ComponentChildren } from 'preact'
+import type { ComponentChildren, RefObject } from 'preact'
+import { useLayoutEffect, useRef } from 'preact/hooks'
 
 export type Column<Row> = {
   /** Empty for a column of buttons. */
@@ -17,11 +18,32 @@ type Props<Row> = {
   empty?: ComponentChildren
 }
 
-/** On a phone, each row becomes a block with the first cell as its heading. */
+/** Gives an element the class `stacked` while it is too narrow for its content. */
+function useStacking(): RefObject<HTMLDivElement | null> {
+  const element = useRef<HTMLDivElement>(null)
+  // Trying the columns at every render would shorten the page for a moment, and so scroll it.
+  const neededWidth = useRef(0)
+  useLayoutEffect(() => {
+    const fit = (): void => {
+      const box = element.current
+      if (box === null || box.clientWidth < neededWidth.current) return
+      box.classList.remove('stacked')
+      neededWidth.current = box.scrollWidth > box.clientWidth ? box.scrollWidth : 0
+      box.classList.toggle('stacked', neededWidth.current > 0)
+    }
+    fit()
+    addEventListener('resize', fit)
+    return () => removeEventListener('resize', fit)
+  })
+  return element
+}
+
+/** If the columns do not fit, each row becomes a block with the first cell as its heading. */
 export function Table<Row>({ label, columns, rows, keyOf, empty }: Props<Row>) {
+  const element = useStacking()
   if (rows.length === 0 && empty) return <>{empty}</>
   return (
-    <div class="table">
+    <div ref={element} class="table">
       <table aria-label={label}>
         <thead>
           <tr>

@@ -22,7 +22,7 @@ import { Loaded } from '../../components/states.tsx'
 import { type Column, Table } from '../../components/table.tsx'
 import { formatBytes, formatCompact, formatCount, formatLatency, formatTime } from '../../format.ts'
 import { useClusterLoad } from '../../state/cluster-load.ts'
-import { currentUser } from '../../state/session.ts'
+import { currentUser, may } from '../../state/session.ts'
 
 const unknown = <span class="muted">–</span>
 
@@ -160,8 +160,11 @@ function Figures({
 }) {
   const total = nodes.reduce((sum, node) => sum + operationsPerSecondOf(node), 0)
   const isHot = causes.some(({ kind }) => kind === 'hotKey' || kind === 'hotTag')
+  // The node leaves out what the user may not see, so an empty list need not mean an idle store.
+  const where = currentUser()?.buckets ? ' in the buckets that you may see' : ''
+  const noUsers = may('admin') ? 'No requests' : 'Your role may not see the requests of other users'
   const none = (noun: string): string =>
-    currentUser()?.role === 'monitor' ? `Your role may not see ${noun}s` : `No ${noun} stands out`
+    currentUser()?.role === 'monitor' ? `Your role may not see ${noun}s` : `No ${noun} stands out${where}`
   return (
     <>
       {refusals.length > 0 && (
@@ -176,19 +179,22 @@ function Figures({
       )}
       <CauseList causes={causes} />
       {causes.length === 0 && <Notice tone="ok" title="No cause of slowness stands out." />}
-      <div class="load-nodes">
-        <Card title="Nodes" description={summary} isFlush>
-          <Table label="Nodes" columns={nodeColumns} rows={nodes} keyOf={({ name }) => name} />
-        </Card>
-      </div>
+      <Card title="Nodes" description={summary} isFlush>
+        <Table label="Nodes" columns={nodeColumns} rows={nodes} keyOf={({ name }) => name} />
+      </Card>
       <div class="load-pair">
         <List title="Busiest keys" columns={busiestColumns('Key', total, isHot)} rows={keys} empty={none('key')} />
         <List title="Busiest tags" columns={busiestColumns('Tag', total, isHot)} rows={tags} empty={none('tag')} />
       </div>
-      <List title="Slow requests" columns={slowColumns} rows={slowRequests} empty="No slow requests" />
+      <List title="Slow requests" columns={slowColumns} rows={slowRequests} empty={`No slow requests${where}`} />
       <div class="load-pair">
-        <List title="Busiest buckets" columns={busiestColumns('Bucket', total)} rows={buckets} empty="No requests" />
-        <List title="Busiest users" columns={busiestColumns('User', total)} rows={users} empty="No requests" />
+        <List
+          title="Busiest buckets"
+          columns={busiestColumns('Bucket', total)}
+          rows={buckets}
+          empty={`No requests${where}`}
+        />
+        <List title="Busiest users" columns={busiestColumns('User', total)} rows={users} empty={noUsers} />
       </div>
     </>
   )

@@ -1,4 +1,4 @@
-import { Swatch } from '../../components/node-name.tsx'
+import { Swatch, shortNodeName } from '../../components/node-name.tsx'
 import { formatTime } from '../../format.ts'
 import { axisTicks, type Point, stretchesOf, valueAt } from './series.ts'
 
@@ -45,6 +45,7 @@ export function Chart({ title, value, note, lines, format, base = 1000, startMs,
   const textOf = (value: number | undefined): string => (value === undefined ? 'no data' : format(value))
   const shownMs = Math.max(startMs, pointedMs ?? endMs)
   const shown = valuesAt(shownMs)
+  const cursor = x(shownMs)
   return (
     <section class="card chart">
       <header>
@@ -56,8 +57,8 @@ export function Chart({ title, value, note, lines, format, base = 1000, startMs,
         </div>
         <ul class="chart-legend">
           {lines.slice(0, legendLinesMax).map(({ name, color }) => (
-            <li key={name}>
-              <Swatch color={color} /> {name}
+            <li key={name} title={name}>
+              <Swatch color={color} /> {shortNodeName(name)}
             </li>
           ))}
           {lines.length > legendLinesMax && <li>+{lines.length - legendLinesMax}</li>}
@@ -68,7 +69,7 @@ export function Chart({ title, value, note, lines, format, base = 1000, startMs,
         role="slider"
         tabIndex={0}
         aria-label={`${title} over time`}
-        aria-valuenow={Math.round(x(shownMs))}
+        aria-valuenow={Math.round(cursor)}
         aria-valuetext={[formatTime(shownMs), ...shown.map(({ name, value }) => `${name} ${textOf(value)}`)].join(', ')}
         onPointerDown={followPointer}
         onPointerMove={followPointer}
@@ -93,23 +94,28 @@ export function Chart({ title, value, note, lines, format, base = 1000, startMs,
         </svg>
         {max === 0 && <span class="plot-empty">Nothing in this period</span>}
         {pointedMs !== undefined && (
-          <div class="plot-cursor" style={{ left: `${x(shownMs)}%` }}>
-            {shown.map(
-              ({ name, color, value }) =>
-                value !== undefined && <i key={name} style={{ top: `${y(value)}%`, color }} />,
-            )}
-            <div class={x(shownMs) > 50 ? 'plot-tooltip before' : 'plot-tooltip'}>
+          <>
+            <div class="plot-cursor" style={{ left: `${cursor}%` }}>
+              {shown.map(
+                ({ name, color, value }) =>
+                  value !== undefined && <i key={name} style={{ top: `${y(value)}%`, color }} />,
+              )}
+            </div>
+            <div
+              class={cursor > 50 ? 'plot-tooltip before' : 'plot-tooltip'}
+              style={{ '--cursor': `${Math.min(cursor, 100 - cursor)}%` }}
+            >
               <strong>{formatTime(shownMs)}</strong>
               {shown
                 .toSorted((a, b) => (b.value ?? -1) - (a.value ?? -1))
                 .slice(0, tooltipLinesMax)
                 .map(({ name, color, value }) => (
                   <div key={name}>
-                    <Swatch color={color} /> {name} <b>{textOf(value)}</b>
+                    <Swatch color={color} /> {shortNodeName(name)} <b>{textOf(value)}</b>
                   </div>
                 ))}
             </div>
-          </div>
+          </>
         )}
       </div>
     </section>

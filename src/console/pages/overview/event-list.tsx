@@ -2,6 +2,7 @@ import { useState } from 'preact/hooks'
 import type { Tone } from '../../components/badge.tsx'
 import { Button } from '../../components/button.tsx'
 import { Icon } from '../../components/icon.tsx'
+import { shortNodeName } from '../../components/node-name.tsx'
 import { toneIcons } from '../../components/notice.tsx'
 import { Card } from '../../components/page.tsx'
 import { Segments } from '../../components/segments.tsx'
@@ -67,7 +68,8 @@ function EventItem({
         {message}
       </p>
       <small class="muted" title={`Logged by ${nodes.join(', ')}`}>
-        <code>{event}</code> on {nodes.length > 3 ? `${nodes.length} nodes` : nodes.toSorted().join(', ')}
+        <code>{event}</code> on{' '}
+        {nodes.length > 3 ? `${nodes.length} nodes` : nodes.toSorted().map(shortNodeName).join(', ')}
         {count > 1 && `, ${count} times`}
       </small>
     </li>

@@ -3,7 +3,7 @@
  * is on the inner track, further replicas follow outwards, and the rim shows its state.
  */
 import { useMemo } from 'preact/hooks'
-import { nodeColor } from '../../components/node-name.tsx'
+import { nodeColor, shortNodeName } from '../../components/node-name.tsx'
 import { formatCount } from '../../format.ts'
 import { arcPath, pointAt, turnAt } from './geometry.ts'
 import { type ItemRun, type Partition, type RingReplica, runsOf } from './partitions.ts'
@@ -135,7 +135,7 @@ function NodeArc({ run: { item, start, end }, replicas, hasSites, inner, outer, 
   const parts = runsOf(replicas.slice(start, end), ({ state }) => state)
   const radius = (inner + outer) / 2
   const length = ((end - start) / count) * 2 * Math.PI * radius
-  const nodeName = item.node.name.length > 14 ? `…${item.node.name.slice(-13)}` : item.node.name
+  const nodeName = shortNodeName(item.node.name)
   const names = hasSites && item.node.site ? [`${item.node.site} · ${nodeName}`, nodeName] : [nodeName]
   const name = names.find((each) => length > each.length * letterWidth + 12)
   const turn = (start + end) / 2 / count
