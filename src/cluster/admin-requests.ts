@@ -35,8 +35,8 @@ export type MemberIntent =
 export const changeModes = ['now', 'preview'] as const
 export type ChangeMode = (typeof changeModes)[number]
 
-/** A change of the cluster that an operator requests. */
-export type ClusterChange =
+/** A change of the cluster that an operator requests. With `ifMatch`, the cluster must have one of these etags. */
+export type ClusterChange = { readonly ifMatch?: readonly string[] | undefined } & (
   | { readonly type: 'member'; readonly intent: MemberIntent; readonly mode: ChangeMode }
   /** Sets the number of replicas of each key. */
   | { readonly type: 'replicas'; readonly replicationFactor: number; readonly mode: ChangeMode }
@@ -50,6 +50,7 @@ export type ClusterChange =
   | { readonly type: 'recover' }
   /** Starts to compare all replicas now. */
   | { readonly type: 'repair' }
+)
 
 /** The last part of the path of each cluster change. */
 export type ClusterChangeName =

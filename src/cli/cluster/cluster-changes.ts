@@ -1,7 +1,8 @@
 /**
  * `cluster init|add|leave|stay|replace|remove|adjust|replicas|home|heal-after|recover|upgrade`:
  * changes a cluster. A change that moves data is previewed first. If it has risks, it needs a
- * confirmation, typed or given by `--yes`. `--dry-run` only prints the preview.
+ * confirmation, typed or given by `--yes`. `--dry-run` only prints the preview. A typed
+ * confirmation holds only for the state of the cluster that the preview was made for.
  *
  * A node is given by its name, its id, a prefix of its id, or its address.
  */
@@ -36,25 +37,31 @@ async function nodesOf(
   return { nodeIds, names: nodeIds.map(names.nameOf).join(', ') }
 }
 
+const etagOf = (document: Row): string | undefined => document['etag'] as string | undefined
+
 /** Returns a line for each note about the cluster after a change. */
 function notesText(plan: Row): string {
   const notes = (plan['notes'] ?? []) as readonly StatusNote[]
   return notes.map(({ message, advice }) => `note: after this change, ${message}. ${advice}\n`).join('')
 }
 
-/** Shows the risks of a change and asks for a confirmation. @throws SunwiseError `BAD_CONFIG` without one */
-async function confirm(context: CommandContext, plan: Row): Promise<void> {
+/**
+ * Shows the risks of a change and asks for a confirmation. Returns the etag of the plan if a person
+ * has confirmed it. `--yes` accepts any risks, so its change has no condition.
+ * @throws SunwiseError `BAD_CONFIG` without a confirmation
+ */
+async function confirm(context: CommandContext, plan: Row): Promise<string | undefined> {
   const { terminal, output, options } = context
   const risks = plan['isPossible'] === true ? rowsOf(plan, 'risks') : []
-  if (risks.length === 0) return
+  if (risks.length === 0) return undefined
   if (output === 'text') {
     const label = styled(terminal, terminal.stderr, 'yellow', 'risk:')
     for (const { why } of risks) note(terminal, `${label} ${why}`)
     // With --yes, the notes follow the result.
     if (options['yes'] !== true && notesText(plan) !== '') note(terminal, notesText(plan).trimEnd())
   }
-  if (options['yes'] === true) return
-  if ((await readLine(terminal, 'Type yes to continue: ')) === 'yes') return
+  if (options['yes'] === true) return undefined
+  if ((await readLine(terminal, 'Type yes to continue: ')) === 'yes') return etagOf(plan)
   throw new SunwiseError('BAD_CONFIG', 'Nothing was changed: pass --yes to accept these risks', { extra: { risks } })
 }
 
@@ -75,9 +82,9 @@ async function change(
     const names = await NodeNames.of(client)
     return await show(context, plan, () => planText(plan, names))
   }
-  await confirm(context, plan)
-  if (afterHomeMove !== undefined) await moveHome(context, client, afterHomeMove.home)
-  const changed = (await client.changeCluster(name, { ...body, mode: 'now' })) as Row
+  let etag = await confirm(context, plan)
+  if (afterHomeMove !== undefined) etag = await moveHome(context, client, afterHomeMove.home, etag)
+  const changed = (await client.changeCluster(name, { ...body, mode: 'now' }, etag)) as Row
   const next = 'see "sunwise status" for progress'
   await show(
     context,
@@ -86,17 +93,26 @@ async function change(
   )
 }
 
-/** Moves strong buckets into one site, unless that move has begun. Resolves when it has ended. */
-async function moveHome({ terminal, output }: CommandContext, client: HttpClient, site: string): Promise<void> {
+/**
+ * Moves strong buckets into one site, unless that move has begun. Resolves when it has ended, with
+ * the etag that takes the place of `etag`.
+ */
+async function moveHome(
+  { terminal, output }: CommandContext,
+  client: HttpClient,
+  site: string,
+  etag: string | undefined,
+): Promise<string | undefined> {
   const read = async (): Promise<Row> => (await client.cluster('cluster')) as Row
   if (output === 'text') note(terminal, `moving the home of strong buckets to ${site} first`)
   const { home, spans } = await read()
-  const { epoch = 0 } = home === site && !spans ? {} : ((await client.changeCluster('home', { site })) as Row)
+  const moved =
+    home === site && !spans ? { epoch: 0, etag } : ((await client.changeCluster('home', { site }, etag)) as Row)
   for (; ; await delay(pollMs)) {
     const cluster = await read()
     // With several endpoints, another node may respond, which does not have the change yet.
-    if (Number(cluster['epoch']) < Number(epoch)) continue
-    if (cluster['isHomeMoving'] === false) return
+    if (Number(cluster['epoch']) < Number(moved['epoch'])) continue
+    if (cluster['isHomeMoving'] === false) return etag && etagOf(moved)
     const cause = blockedText(cluster).trim()
     if (cause !== '') throw new SunwiseError('CONFLICT', `Cannot move the home, so nothing was removed. ${cause}`)
   }
@@ -188,7 +204,12 @@ export async function clusterRemoveCommand(context: CommandContext, ...nodes: st
   }
   // If two nodes share the name, guessing could lose the wrong one's data.
   const { nodeIds, names } = await nodesOf(client, nodes)
-  await change(context, client, 'remove', { nodeIds, force }, `${names} will be removed`)
+  // An earlier release has no such list.
+  const { removed = [] } = (await client.cluster('cluster')) as { removed?: readonly Row[] }
+  const done = nodeIds.every((nodeId) => removed.some((node) => node['nodeId'] === nodeId))
+    ? `the cluster no longer waits for the data of ${names}`
+    : `${names} will be removed`
+  await change(context, client, 'remove', { nodeIds, force }, done)
 }
 
 /** Changes the weight or the zone of a node. */

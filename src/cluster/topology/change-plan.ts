@@ -62,6 +62,8 @@ type RiskCode =
   | 'DATA_LOSS'
   /** A former member may hand over versions of keys whose tombstones are gone. */
   | 'OLD_DATA'
+  /** The change bypasses the voters, which may continue as a second cluster. */
+  | 'TWO_CLUSTERS'
 
 /** Why a change is not safe: a code for programs, a text for people. */
 export type Risk = { readonly risk: RiskCode; readonly why: string }

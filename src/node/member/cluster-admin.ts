@@ -43,9 +43,10 @@ import type { OwnEntry } from '../../member/lifecycle/lifecycle-options.ts'
 import type { ClusterMember } from '../../member/member.ts'
 import type { Callback, Requester } from '../../model/requests.ts'
 import { describeChange, logChanges, requesterName } from '../monitoring/change-events.ts'
+import { checkETag, clusterETagOf } from './cluster-etag.ts'
 import {
-  forcePlanDocument,
   type LastContact,
+  nodesPlanDocument,
   type PlanContext,
   planDocument,
   silentOf,
@@ -154,10 +155,15 @@ export class ClusterAdmin {
     member: ClusterMember,
     change: ClusterChange,
     requester: Requester | undefined,
-    done: Callback<unknown>,
+    respond: Callback<unknown>,
   ): void {
     const topology = member.topology!
     const isAlive = (nodeId: string): boolean => member.isAlive(nodeId)
+    // A plan takes a while. Its etag is from before, so that it covers nothing that the plan has missed.
+    const etag = clusterETagOf(topology, isAlive)
+    const isPreview = 'mode' in change && change.mode === 'preview'
+    const done: Callback<unknown> = (error, document) =>
+      respond(error, isPreview && document ? { ...document, etag } : document)
     const changed: ChangeDone = (outcome) => {
       if (outcome.type === 'refused') return done(errorOfRefusal(outcome.refusal), undefined)
       const fields = { change: describeChange(change, topology), by: requesterName(requester) }
@@ -166,16 +172,17 @@ export class ClusterAdmin {
       if (outcome.type === 'failed') return done(outcome.error, undefined)
       done(undefined, {
         epoch: outcome.topology.epoch,
+        etag: clusterETagOf(outcome.topology, isAlive),
         ...blockedPart(outcome.topology, isAliveOrJoining(topology, isAlive)),
       })
     }
-    const { check } = this.#options
+    const check = (current: Topology): TopologyRefusal | undefined =>
+      this.#options.check(current, requester) ?? checkETag(current, isAlive, change.ifMatch)
     // Changes that bypass the voters get only this check. The others are checked again when
     // proposed.
-    const refused = check(topology, requester)
+    const refused = check(topology)
     if (refused !== undefined) return done(errorOfRefusal(refused), undefined)
-    const propose: Propose = (apply) =>
-      member.requestChange((before) => check(before, requester) ?? apply(before), changed)
+    const propose: Propose = (apply) => member.requestChange((before) => check(before) ?? apply(before), changed)
     const preview = (planFor: (current: Topology) => ChangePlan | TopologyRefusal): void =>
       this.#plan(member, (context) => planDocument(context, [], planFor(context.topology)), done)
     switch (change.type) {
@@ -197,12 +204,9 @@ export class ClusterAdmin {
         // Scripts and charts set this at each run, so the current value is no error.
         const isSet: ChangeDone = (outcome) =>
           outcome.type === 'refused' && outcome.refusal.refused === 'NO_CHANGE'
-            ? done(undefined, { epoch: member.topology!.epoch })
+            ? done(undefined, { epoch: member.topology!.epoch, etag: clusterETagOf(member.topology!, isAlive) })
             : changed(outcome)
-        return member.requestChange(
-          (before) => check(before, requester) ?? changeHealAfter(before, change.healAfterMs),
-          isSet,
-        )
+        return member.requestChange((before) => check(before) ?? changeHealAfter(before, change.healAfterMs), isSet)
       }
       case 'recover':
         return this.#recover(member, changed)
@@ -245,7 +249,8 @@ export class ClusterAdmin {
       const operand = site === undefined ? nodes.join(' ') : `--site ${site}`
       if (bypassesVoters && hasCredentials(requester)) return done(bypassRefused(operand), undefined)
       if (mode === 'preview') {
-        if (site === undefined) return done(undefined, forcePlanDocument(topology, nodeIds, isAlive))
+        if (site === undefined)
+          return done(undefined, nodesPlanDocument(topology, { nodeIds, bypassesVoters }, isAlive))
         const lastContact = this.#options.lastContactWith(site)
         return done(undefined, sitePlanDocument(topology, { site, nodeIds, lastContact, bypassesVoters }, isAlive))
       }
@@ -320,6 +325,7 @@ function lacksMajority(member: ClusterMember, removed: readonly string[]): boole
 function bypassRefused(operand: string): SunwiseError {
   const name = operand.startsWith('--site ') ? operand.replace('--site', 'the site') : operand.replaceAll(' ', ', ')
   const why = 'this node reaches no majority of the voters, so it cannot tell whether your credentials were revoked'
-  const advice = `Run this on the host of a surviving node: sunwise cluster remove ${operand} --force --data-dir DIR`
+  const risk = 'Make sure that the lost nodes are stopped, or they continue as a second cluster'
+  const advice = `${risk}. Run this on the host of a surviving node: sunwise cluster remove ${operand} --force --data-dir DIR`
   return new SunwiseError('FORBIDDEN', `Cannot remove ${name} by force over the network: ${why}. ${advice}`)
 }

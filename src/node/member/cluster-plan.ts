@@ -82,11 +82,11 @@ export function planDocument(
  * Returns the same document for a forced removal. It gives no bytes, because the data lost with the
  * node cannot be measured.
  */
-export function forcePlanDocument(
+function forcePlanDocument(
   topology: Topology,
   nodeIds: readonly string[],
   isAlive: (nodeId: string) => boolean,
-  further: readonly Risk[] = [],
+  further: readonly Risk[],
 ): Record<string, unknown> {
   const { epoch } = topology
   const after = forceRemove(topology, ...nodeIds)
@@ -102,6 +102,19 @@ export function forcePlanDocument(
     notes: fewCopiesNotesAfter(after, isAlive),
     movesLeft: movesLeft(after),
   }
+}
+
+/** Returns the document for the forced removal of single nodes. */
+export function nodesPlanDocument(
+  topology: Topology,
+  { nodeIds, bypassesVoters }: Pick<LostSite, 'nodeIds' | 'bypassesVoters'>,
+  isAlive: (nodeId: string) => boolean,
+): Record<string, unknown> {
+  const absent = new Set([...nodeIds, ...topology.voters.filter((voter) => !isAlive(voter))])
+  const why =
+    'No majority of the voters decides this removal. Nodes that are only isolated would continue as a second ' +
+    `cluster, and both would accept writes. Make sure that these are stopped: ${[...absent].join(', ')}`
+  return forcePlanDocument(topology, nodeIds, isAlive, bypassesVoters ? [{ risk: 'TWO_CLUSTERS', why }] : [])
 }
 
 /** What this node last knew about another site. */

@@ -20,6 +20,7 @@ import { ClusterLimits } from '../../config.ts'
 import { compareNames } from '../../model/names.ts'
 import type { ResolvedBucket } from '../../model/requests.ts'
 import { partitionOfSlot, slotOfKey } from '../../model/slots.ts'
+import { clusterETagOf } from './cluster-etag.ts'
 import { movesWithoutSpace } from './member-healing.ts'
 
 type IsAlive = (nodeId: string) => boolean
@@ -35,6 +36,7 @@ export function clusterDocument(
   return {
     clusterId: topology.clusterId,
     epoch: topology.epoch,
+    etag: clusterETagOf(topology, isAlive),
     clusterVersion: topology.clusterVersion,
     nodeId: self.nodeId,
     site: self.site,

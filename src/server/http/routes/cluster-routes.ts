@@ -15,6 +15,7 @@ import {
 } from '../../../cluster/admin-requests.ts'
 import { ClusterLimits, Limits } from '../../../config.ts'
 import { siteNameRule } from '../../../model/names.ts'
+import { parseEntityTags } from '../parsing/request-fields.ts'
 import { KeyDecoder } from '../parsing/target.ts'
 import { bodySchema } from '../requests/json-body.ts'
 import type { NodeHttpRequest } from '../requests/node-request.ts'
@@ -127,6 +128,12 @@ const fieldSchemas: Readonly<Record<keyof Fields, Schema>> = {
   mode: { enum: changeModes, description: changeModes.join(', ') },
 }
 
+/** `*` is no condition, because a node without a cluster refuses the change anyway. */
+function conditionOf({ fields: { ifMatch = '*' } }: NodeHttpRequest): Pick<ClusterChange, 'ifMatch'> {
+  const etags = parseEntityTags('If-Match', ifMatch)
+  return etags === '*' ? {} : { ifMatch: etags }
+}
+
 /** Declares `POST /v1/cluster/{name}`. */
 function changeRoute(route: {
   readonly operationId: string
@@ -148,7 +155,12 @@ function changeRoute(route: {
     body: bodySchema(Object.fromEntries(fields), required),
     responses: { 200: jsonResponse(description, documents.changed) },
     errors: [...errors, 'QUORUM_NOT_MET'],
-    handle: (request, { body }) => clusterOf(request).change(changeOf(body), request.requester, responding(request)),
+    // Before it is founded, a cluster has no etag. A second founding fails without one.
+    ...(name !== 'init' && { headers: ['If-Match'], errors: [...errors, 'QUORUM_NOT_MET', 'PRECONDITION_FAILED'] }),
+    handle(request, { body }) {
+      const change = { ...changeOf(body), ...conditionOf(request) }
+      clusterOf(request).change(change, request.requester, responding(request))
+    },
   }
 }
 

@@ -39,12 +39,15 @@ const objects = listOf(anyObject)
 const nodeIds = { type: 'array', items: text }
 const blocked = whole({ partitions: integer, nodes: nodeIds, why: text })
 
+const etag = { ...text, description: 'Names the nodes, their states and the settings. A change takes it in If-Match' }
+
 const cluster = named(
   'Cluster',
   object(
     {
       clusterId: text,
       epoch: integer,
+      etag,
       clusterVersion: integer,
       nodeId: text,
       site: text,
@@ -109,6 +112,7 @@ const plan = named(
   object(
     {
       epoch: integer,
+      etag,
       changes: objects,
       isPossible: { type: 'boolean' },
       isSafe: { type: 'boolean' },
@@ -256,7 +260,7 @@ const load = named(
   }),
 )
 
-const changed = { anyOf: [object({ epoch: integer, clusterId: text, blocked }, ['epoch']), plan] }
+const changed = { anyOf: [object({ epoch: integer, etag, clusterId: text, blocked }, ['epoch']), plan] }
 
 const upgrade = whole({ previous: integer, clusterVersion: integer })
 
