@@ -160,7 +160,8 @@ browserTest('Console: shows the plan and the risks before members change (nightl
 
   await button(page, 'Heal after: 10m').click()
   await dialog.getByLabel('Heal after').fill('5s')
-  assert.ok(await button(page, 'Change time').isDisabled())
+  await button(page, 'Change time').click()
+  await dialog.getByRole('alert').getByText('Enter off, or a duration').waitFor()
   await dialog.getByLabel('Heal after').fill('1h')
   await button(page, 'Change time').click()
   await button(page, 'Heal after: 1h').waitFor()

@@ -108,8 +108,11 @@ export class ConsoleCluster implements AsyncDisposable {
   }
 
   /** Starts one more node, which joins the others. Does not wait for it. */
-  async addNode(flags: readonly string[] = [], peer?: string): Promise<ConsoleNode> {
-    const name = `db${this.nodes.length + 1}`
+  async addNode(
+    flags: readonly string[] = [],
+    peer?: string,
+    name = `db${this.nodes.length + 1}`,
+  ): Promise<ConsoleNode> {
     const port = await unusedPort()
     const all = [
       ...['--name', name, '--http', `127.0.0.1:${port}`, '--admin-file', this.#adminFile, '--shards', '1'],

@@ -12,5 +12,6 @@ import './administration.ts'
 import './shared-rules.ts'
 import './polling.ts'
 import './dev-link.ts'
+import './member-dialogs.ts'
 // Last, because it adds a node.
 import './node-changes.ts'

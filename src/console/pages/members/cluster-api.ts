@@ -1,6 +1,8 @@
 /** The documents about members and their changes, as far as the console reads them. */
+import { createContext } from 'preact'
+import { useContext } from 'preact/hooks'
 import type { StatusNote } from '../../../cluster/status.ts'
-import { sendJson } from '../../api.ts'
+import { request } from '../../api.ts'
 import { feed } from '../../state/status.ts'
 
 export type Joiner = {
@@ -15,6 +17,7 @@ export type Joiner = {
 
 export type MemberJson = Joiner & {
   readonly state: 'joining' | 'normal' | 'leaving'
+  readonly isAlive: boolean
   readonly isVoter: boolean
   readonly partitions: number
 }
@@ -27,6 +30,7 @@ type PreviewedChange =
   | { readonly type: 'replace'; readonly leaver: string; readonly joiner: Joiner }
 
 export type Cluster = {
+  readonly etag: string
   readonly replicationFactor: number
   readonly healAfterMs: number
   readonly members: readonly MemberJson[]
@@ -34,6 +38,11 @@ export type Cluster = {
   readonly evicted: readonly EvictedJson[]
   readonly barred?: { readonly why: string }
 }
+
+export const ClusterContext = createContext<Cluster | undefined>(undefined)
+
+/** Returns the latest state of the cluster. A dialog about members opens only when there is one. */
+export const useCluster = (): Cluster => useContext(ClusterContext)!
 
 export type Share = {
   readonly nodeId: string
@@ -56,8 +65,10 @@ export type Plan = {
   readonly etaMs?: number | null
 }
 
-export function changeCluster<Result>(name: string, body: object = {}): Promise<Result> {
-  return sendJson('POST', `/v1/cluster/${name}`, body)
+/** Fails with status 412 unless the cluster is still in the state `seen`. */
+export async function changeCluster<Result>(name: string, body: object, seen: Cluster): Promise<Result> {
+  const headers = { 'Content-Type': 'application/json', 'If-Match': `"${seen.etag}"` }
+  return (await request('POST', `/v1/cluster/${name}`, { headers, body: JSON.stringify(body) })).json()
 }
 
 function joinerOf(change: PreviewedChange): Joiner | undefined {

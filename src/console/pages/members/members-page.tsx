@@ -1,63 +1,40 @@
-import { useEffect } from 'preact/hooks'
+import { useRef } from 'preact/hooks'
 import { formatDurationOrOff } from '../../../base/duration.ts'
 import type { ClusterStatus } from '../../../cluster/status.ts'
-import { getJson, sendJson } from '../../api.ts'
+import { getJson } from '../../api.ts'
 import { Button } from '../../components/button.tsx'
 import { Meter } from '../../components/meter.tsx'
 import { HealingNote, NodeName, NodeState } from '../../components/node-name.tsx'
-import { ErrorNotice, Notice } from '../../components/notice.tsx'
+import { Notice } from '../../components/notice.tsx'
 import { Card, Page } from '../../components/page.tsx'
-import { Empty, Loaded, Loading } from '../../components/states.tsx'
+import { Empty, Loaded } from '../../components/states.tsx'
 import { type Column, Table } from '../../components/table.tsx'
 import { TaskList } from '../../components/task-list.tsx'
 import { type OpenDialog, useDialog } from '../../components/use-dialog.ts'
+import { WithStatus } from '../../components/with-status.tsx'
 import { capitalized, formatCount, formatDateTime, sentence } from '../../format.ts'
-import { useAction, useLoad } from '../../state/requests.ts'
+import { useLoad } from '../../state/requests.ts'
 import { may } from '../../state/session.ts'
 import { useStatus } from '../../state/status.ts'
 import {
   AddDialog,
   AddSiteDialog,
   AdjustDialog,
-  ConfirmDialog,
+  FoundDialog,
   HealAfterDialog,
   JoinDialog,
+  RecoverDialog,
   RemoveDialog,
   RemoveEvictedDialog,
+  RemoveWaitingDialog,
+  RepairDialog,
   ReplaceDialog,
   ReplicasDialog,
   StayDialog,
 } from './change-dialogs.tsx'
-import { byName, type Cluster, changeCluster, type Joiner, labelOf, type MemberJson, nameOf } from './cluster-api.ts'
+import { byName, type Cluster, ClusterContext, type Joiner, labelOf, type MemberJson, nameOf } from './cluster-api.ts'
 
 type Props = { cluster: Cluster; status: ClusterStatus; open(dialog: OpenDialog): void }
-
-const confirmations = {
-  init: {
-    title: 'Found a cluster at this node?',
-    submitLabel: 'Found cluster',
-    text: 'Do this only once, and at only one node. If the other nodes are in a cluster already, this makes a second one.',
-    done: 'The cluster is founded.',
-    act: () => changeCluster('init'),
-  },
-  repair: {
-    title: 'Compare all replicas now?',
-    submitLabel: 'Start repair',
-    text: 'The nodes compare every partition, and copy what a replica lacks. They also do this by themselves. Requests go on meanwhile.',
-    done: 'The repair has started.',
-    act: () => sendJson('POST', '/v1/repair'),
-  },
-  recover: {
-    title: 'Give the barred voters their votes back?',
-    submitLabel: 'Recover',
-    text: 'All members stay. A change of members, buckets or users that only the nodes that are down know of is lost.',
-    done: 'The barred voters vote again.',
-    act: () => changeCluster('recover'),
-  },
-}
-const confirming =
-  (name: keyof typeof confirmations): OpenDialog =>
-  (props) => <ConfirmDialog {...props} {...confirmations[name]} />
 
 const fewCopiesIn = (status: ClusterStatus | undefined) =>
   status?.notes?.filter(({ kind }) => kind === 'fewCopies') ?? []
@@ -65,53 +42,51 @@ const fewCopiesIn = (status: ClusterStatus | undefined) =>
 export function MembersPage() {
   const status = useStatus()
   const isMember = (status?.epoch ?? 0) > 0
+  // A node that restarts has no epoch for a moment, and an open dialog must outlast that.
+  const wasMember = useRef(false)
+  wasMember.current ||= isMember
   const cluster = useLoad(
-    async (signal) => (isMember ? getJson<Cluster>('/v1/cluster', { signal }) : undefined),
-    [isMember],
+    async (signal) => (wasMember.current ? getJson<Cluster>('/v1/cluster', { signal }) : undefined),
+    [wasMember.current],
+    { isLive: true },
   )
-  // The status is polled anyway, and shows when the members may have changed.
-  const changes = JSON.stringify([
-    status?.epoch,
-    status?.notes,
-    status?.nodes.map(({ liveness, problems }) => [liveness, problems]),
-  ])
-  useEffect(cluster.reload, [changes])
   const [dialog, open] = useDialog(cluster.reload)
   const { value } = cluster
   const copies = Math.min(...fewCopiesIn(status).map((note) => note.copies!))
-  const actions = value && may('admin') && (
+  const actions = isMember && value && may('admin') && (
     <>
-      <Button onClick={() => open((props) => <ReplicasDialog {...props} cluster={value} />)}>
+      <Button onClick={() => open((props) => <ReplicasDialog {...props} />)}>
         Replicas:{' '}
         {copies < value.replicationFactor ? `${copies} of ${value.replicationFactor}` : value.replicationFactor}
       </Button>
-      <Button onClick={() => open((props) => <HealAfterDialog {...props} cluster={value} />)}>
+      <Button onClick={() => open((props) => <HealAfterDialog {...props} />)}>
         Heal after: {formatDurationOrOff(value.healAfterMs)}
       </Button>
-      <Button icon="refresh" onClick={() => open(confirming('repair'))}>
+      <Button icon="refresh" onClick={() => open((props) => <RepairDialog {...props} />)}>
         Repair
       </Button>
-      <Button kind="primary" icon="plus" onClick={() => open((props) => <AddDialog {...props} cluster={value} />)}>
+      <Button kind="primary" icon="plus" onClick={() => open((props) => <AddDialog {...props} />)}>
         Add a node
       </Button>
     </>
   )
-  const content = () => {
-    if (status === undefined) return <Loading />
-    if (!isMember) return <NoCluster status={status} open={open} />
-    return <Loaded load={cluster}>{(loaded) => <Members cluster={loaded!} status={status} open={open} />}</Loaded>
+  const content = (latest: ClusterStatus) => {
+    if (!isMember) return <NoCluster status={latest} open={open} />
+    return <Loaded load={cluster}>{(loaded) => <Members cluster={loaded!} status={latest} open={open} />}</Loaded>
   }
   return (
     <Page title="Members" description="Every change shows its plan and its risks first." actions={actions}>
-      {content()}
-      {dialog}
+      <WithStatus>{content}</WithStatus>
+      <ClusterContext.Provider value={value}>{dialog}</ClusterContext.Provider>
     </Page>
   )
 }
 
 function NoCluster({ status, open }: Omit<Props, 'cluster'>) {
   const isWaiting = status.nodes[0]?.state === 'waiting'
-  const action = isWaiting && may('admin') && <Button onClick={() => open(confirming('init'))}>Found a cluster</Button>
+  const action = isWaiting && may('admin') && (
+    <Button onClick={() => open((props) => <FoundDialog {...props} />)}>Found a cluster</Button>
+  )
   return (
     <Card>
       <Empty icon="server" title="This node is not part of a cluster" action={action}>
@@ -165,12 +140,13 @@ function Members(props: Props) {
         <Notice tone="critical" title="The cluster cannot change">
           <p>{sentence(cluster.barred.why)}</p>
           {may('admin') && (
-            <Button isSmall onClick={() => open(confirming('recover'))}>
+            <Button isSmall onClick={() => open((props) => <RecoverDialog {...props} />)}>
               Recover
             </Button>
           )}
         </Notice>
       )}
+      <RefusedNodes status={status} />
       {fewCopiesIn(status).map(({ message, advice }) => (
         <Notice key={message} title={capitalized(message, [])}>
           <p>{sentence(advice)}</p>
@@ -191,24 +167,38 @@ function Members(props: Props) {
   )
 }
 
-function MemberActions({ member, cluster, status, open }: Props & { member: MemberJson }) {
-  const joiners = cluster.waiting
+/** Shows the nodes that run but cannot join, such as an empty one at the address of a dead member. */
+function RefusedNodes({ status: { problems, nodes } }: Pick<Props, 'status'>) {
+  const due = nodes.filter(({ healing }) => healing?.state === 'due' && healing.change === 'replacement')
+  const refused = problems.filter(({ kind }) => kind === 'joinRefused' || kind === 'replacing')
+  return refused.map(({ kind, message, advice }) => (
+    <Notice key={message} tone="warning" title={message}>
+      <p>{sentence(advice)}</p>
+      {kind === 'replacing' && due.length > 0 && (
+        <p>
+          If the old disk is lost, you can skip the wait: start the new node with{' '}
+          <code>--replaces {due.length === 1 ? due[0]!.name : 'NAME'}</code>.
+        </p>
+      )}
+    </Notice>
+  ))
+}
+
+function MemberActions({ member, cluster, open }: Props & { member: MemberJson }) {
   const action = (text: string, dialog: OpenDialog) => (
     <Button isSmall label={`${text} ${nameOf(member.nodeId)}`} onClick={() => open(dialog)}>
       {text}
     </Button>
   )
-  const isAlive = status.nodes.some(({ nodeId, liveness }) => nodeId === member.nodeId && liveness === 'up')
   const isLeaving = member.state === 'leaving'
   return (
     <div class="row">
       {isLeaving && action('Keep', (props) => <StayDialog {...props} member={member} />)}
       {!isLeaving && action('Adjust', (props) => <AdjustDialog {...props} member={member} />)}
       {!isLeaving &&
-        joiners.length > 0 &&
-        action('Replace', (props) => <ReplaceDialog {...props} member={member} joiners={joiners} />)}
-      {!(isLeaving && isAlive) &&
-        action('Remove', (props) => <RemoveDialog {...props} member={member} isAlive={isAlive} />)}
+        cluster.waiting.length > 0 &&
+        action('Replace', (props) => <ReplaceDialog {...props} member={member} />)}
+      {!(isLeaving && member.isAlive) && action('Remove', (props) => <RemoveDialog {...props} member={member} />)}
     </div>
   )
 }
@@ -239,7 +229,6 @@ function EvictedNodes({ cluster: { evicted }, open }: Props) {
 }
 
 function WaitingNodes({ cluster: { members, waiting }, open }: Props) {
-  const remove = useAction((nodeId: string) => changeCluster('remove', { nodeIds: [nodeId] }))
   const add = (joiners: Cluster['waiting']): void => open((props) => <JoinDialog {...props} joiners={joiners} />)
   const addSite = (site: string): void => open((props) => <AddSiteDialog {...props} site={site} />)
   const isOfNewSite = ({ site }: Joiner): boolean => !members.some((member) => member.site === site)
@@ -276,14 +265,13 @@ function WaitingNodes({ cluster: { members, waiting }, open }: Props) {
                   kind="quiet"
                   icon="close"
                   label={`Remove ${labelOf(node)}`}
-                  onClick={() => remove.run(node.nodeId)}
+                  onClick={() => open((props) => <RemoveWaitingDialog {...props} node={node} />)}
                 />
               </>
             )}
           </li>
         ))}
       </ul>
-      <ErrorNotice error={remove.error} />
     </Card>
   )
 }

@@ -1,59 +1,60 @@
 /** Shows what a change of members would do, and makes it only after the user has accepted its risks. */
 import type { ComponentChildren } from 'preact'
-import { useState } from 'preact/hooks'
-import { Dialog } from '../../components/dialog.tsx'
+import { useEffect, useState } from 'preact/hooks'
+import { ApiError } from '../../api.ts'
 import { Fact } from '../../components/fact.tsx'
 import { Meter } from '../../components/meter.tsx'
 import { NodeName } from '../../components/node-name.tsx'
 import { ErrorNotice, Notice } from '../../components/notice.tsx'
 import { Loading } from '../../components/states.tsx'
 import { type Column, Table } from '../../components/table.tsx'
-import type { DialogProps } from '../../components/use-dialog.ts'
 import { formatBytes, formatCount, formatDuration, sentence } from '../../format.ts'
 import { useLoad } from '../../state/requests.ts'
-import { useStatus } from '../../state/status.ts'
-import { byName, changeCluster, nameOf, type Plan, type Share } from './cluster-api.ts'
+import { ChangeDialog, type ChangeProps } from './change-dialog.tsx'
+import { byName, changeCluster, nameOf, type Plan, type Share, useCluster } from './cluster-api.ts'
 
-type Props = DialogProps & {
-  title: string
-  submitLabel: string
-  /** The last part of the route. */
-  name: string
-  body: object
-  children: ComponentChildren
-}
-
-export function PlanDialog({ name, body, onDone, children, ...dialog }: Props) {
-  const status = useStatus()
-  const members = status?.nodes.map(({ nodeId, state, liveness }) => [nodeId, state, liveness])
-  const { value: plan, error } = useLoad(
-    () => changeCluster<Plan>(name, { ...body, mode: 'preview' }),
-    [name, body, members, status?.notes],
+/** `isInvalid`: a field shows a problem, so there is nothing to plan. */
+export function PlanDialog({ isInvalid, children, ...props }: ChangeProps & { isInvalid?: boolean }) {
+  const { name, body, isWithdrawn } = props
+  const cluster = useCluster()
+  const inputs = [name, body, cluster.etag]
+  const {
+    value: plan,
+    error,
+    reload,
+  } = useLoad(
+    async () =>
+      isInvalid || isWithdrawn ? undefined : changeCluster<Plan>(name, { ...body, mode: 'preview' }, cluster),
+    inputs,
   )
+  // The node knew another state than the page, which soon learns of it.
+  const isOutdated = error instanceof ApiError && error.status === 412
+  useEffect(() => void (isOutdated && reload()), [cluster])
   const risks = plan?.risks?.map(({ why }) => why) ?? []
-  // The risks that the user has accepted. A risk that appears later needs new consent.
+  // Consent holds for one change in one state. A risk that appears later needs new consent too.
+  const subject = JSON.stringify([inputs, risks])
   const [accepted, setAccepted] = useState<string>()
-  const isAccepted = risks.length === 0 || accepted === risks.join()
+  const isAccepted = risks.length === 0 || accepted === subject
   const consent = (
     <label class="check">
-      <input type="checkbox" checked={isAccepted} onChange={() => setAccepted(isAccepted ? undefined : risks.join())} />
-      I accept {risks.length === 1 ? 'this risk' : 'these risks'}
+      <input type="checkbox" checked={isAccepted} onChange={() => setAccepted(isAccepted ? undefined : subject)} />I
+      accept {risks.length === 1 ? 'this risk' : 'these risks'}
     </label>
   )
-  const placeholder = error ? <ErrorNotice error={error} /> : <Loading />
+  const placeholder = error && !isOutdated ? <ErrorNotice error={error} /> : !isInvalid && <Loading />
   return (
-    <Dialog
-      {...dialog}
+    <ChangeDialog
+      {...props}
       isWide
       isDangerous={risks.length > 0}
-      canSubmit={plan?.isPossible === true && isAccepted}
-      onSubmit={() => changeCluster(name, body).then(() => onDone('The change is committed.'))}
+      canSubmit={isInvalid || (plan?.isPossible === true && isAccepted)}
+      done="The change is committed."
     >
       {children}
       <div class="plan stack" aria-live="polite">
         {plan ? <PlanView plan={plan}>{consent}</PlanView> : placeholder}
       </div>
-    </Dialog>
+    </ChangeDialog>
   )
 }
 
