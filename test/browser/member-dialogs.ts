@@ -1,5 +1,6 @@
 /** The page Members and its dialogs, while nodes die, return and wait. */
 import assert from 'node:assert/strict'
+import type { ClusterStatus } from '../../src/cluster/status.ts'
 import { until } from '../support/wait.ts'
 import { browserTest } from './browser-test.ts'
 import type { ConsoleCluster, ConsoleNode } from './console-cluster.ts'
@@ -149,3 +150,45 @@ browserTest('Console: Members fades while its node is dead, and fails without a 
   await button(page, 'Remove db3').waitFor()
   await cluster.untilHealthy()
 })
+
+browserTest(
+  'Console: Keep, Replace, Recover and the founding do not act on a state that is gone (nightly)',
+  async (fixture) => {
+    const { node, page, open } = fixture
+    const dialog = page.getByRole('dialog')
+    const real = await clusterAt(node)
+    const past = {
+      ...real,
+      etag: 'past',
+      barred: { why: 'two voters are barred' },
+      members: real.members.map((member) => (member.name === 'db3' ? { ...member, state: 'leaving' } : member)),
+      waiting: [{ ...real.members[0], name: 'heir', nodeId: '0123456789abcdef' }],
+    }
+    await open('/#/members')
+    for (const [opener, route] of [
+      ['Keep db3', 'stay'],
+      ['Replace db2', 'replace'],
+      ['Recover', 'recover'],
+    ] as const) {
+      await page.route('**/v1/cluster', (request) => request.fulfill({ json: past }))
+      const response = page.waitForResponse(`**/v1/cluster/${route}`)
+      await button(page, opener).click()
+      if (route === 'recover') await dialog.getByRole('button', { name: 'Recover' }).click()
+      assert.equal((await response).status(), 412)
+      await page.unrouteAll()
+      await dialog.getByText('heir has left').waitFor()
+      assert.equal(await dialog.locator('[type=submit]:enabled').count(), 0)
+      await page.keyboard.press('Escape')
+    }
+
+    const status = await node.json<ClusterStatus>('GET', '/v1/status')
+    const waiting = { ...status, epoch: 0, nodes: [{ ...status.nodes[0], state: 'waiting' }] }
+    await page.route('**/v1/status*', (request) => request.fulfill({ json: waiting }))
+    await button(page, 'Found a cluster').click()
+    await button(page, 'Found cluster').click()
+    await dialog.getByRole('alert').getByText('Cannot found a cluster').waitFor()
+    await page.unrouteAll()
+    await dialog.getByText('has become part of a cluster').waitFor()
+    assert.equal(await button(page, 'Found cluster').count(), 0)
+  },
+)
