@@ -166,6 +166,7 @@ browserTest('Console: shows the plan and the risks before members change (nightl
   await button(page, 'Change time').click()
   await button(page, 'Heal after: 1h').waitFor()
   await node.json('POST', '/v1/cluster/heal-after', { healAfterMs: 600_000 })
+  await button(page, 'Heal after: 10m').waitFor()
 
   await button(page, 'Adjust db3').click()
   await dialog.getByLabel('Weight').fill('1.01')

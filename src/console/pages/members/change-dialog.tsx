@@ -38,7 +38,6 @@ export function ChangeDialog({ name, body, done, isWithdrawn, canSubmit = true, 
       canSubmit={canSubmit && isSeen && !isWithdrawn}
       onSubmit={submit}
     >
-      {!isWithdrawn && dialog.children}
       {!isSeen && (
         <Differences before={seen} after={cluster}>
           {isWithdrawn ? (
@@ -50,6 +49,7 @@ export function ChangeDialog({ name, body, done, isWithdrawn, canSubmit = true, 
           )}
         </Differences>
       )}
+      {!isWithdrawn && dialog.children}
     </Dialog>
   )
 }
@@ -72,12 +72,7 @@ const nodesOf = ({ members, waiting, evicted }: Cluster): Joiner[] => [...member
 
 function Differences({ before, after, children }: { before: Cluster; after: Cluster; children: ComponentChildren }) {
   const element = useRef<HTMLDivElement>(null)
-  // A plan that arrives above it would push it out of view.
-  useLayoutEffect(() => {
-    const observer = new ResizeObserver(() => element.current?.scrollIntoView({ block: 'nearest' }))
-    for (const each of element.current!.parentElement!.children) observer.observe(each)
-    return () => observer.disconnect()
-  }, [])
+  useLayoutEffect(() => void element.current!.scrollIntoView({ block: 'nearest' }), [after.etag])
   const known = new Set(factsOf(before))
   const gone = nodesOf(before).filter(({ nodeId }) => !nodesOf(after).some((node) => node.nodeId === nodeId))
   const facts = [
