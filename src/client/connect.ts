@@ -114,12 +114,13 @@ export function connect(first: unknown, others?: object): Client {
 /** A bucket as the server describes it. */
 type BucketJson = Omit<BucketInfo, 'ttlMs'> & {
   readonly ttl: string | null
+  readonly etag?: string
   readonly keys?: number
   readonly bytes?: number
 }
 
-/** Leaves out the size, so that the result is that of the library, and `putBucket` takes its properties. */
-function infoOf({ ttl, keys: _keys, bytes: _bytes, ...others }: BucketJson): BucketInfo {
+/** Leaves out the etag and the size, so that the result is that of the library, and `putBucket` takes its properties. */
+function infoOf({ ttl, etag: _etag, keys: _keys, bytes: _bytes, ...others }: BucketJson): BucketInfo {
   return { ...others, ttlMs: ttl === null ? null : (parseDurationMs(ttl) ?? null) }
 }
 

@@ -446,6 +446,14 @@ export type BulkOutcome = {
   isCongested: boolean
 }
 
+/** What must hold for a bucket or a user at the moment of its change. Otherwise: PRECONDITION_FAILED. */
+export type MetadataCondition = {
+  /** It has one of these etags. `*`: it exists. */
+  readonly ifMatch: readonly string[] | '*' | undefined
+  /** It does not exist. */
+  readonly ifNoneMatch: '*' | undefined
+}
+
 /** All requests for buckets. Names have 1 to 128 bytes of A-Z a-z 0-9 . _ - */
 export type BucketAdmin = {
   /** Looks the bucket up in memory, without I/O. */
@@ -459,12 +467,13 @@ export type BucketAdmin = {
     properties: RequestedBucketProperties,
     requester: Requester | undefined,
     done: Callback<{ readonly bucket: ResolvedBucket; readonly created: boolean }>,
+    condition?: MetadataCondition,
   ): void
   /**
    * Retires the bucket's id. Its data is inaccessible at once, and its space is reclaimed later.
    * The bucket `default` cannot be deleted (CONFLICT).
    */
-  delete(name: string, requester: Requester | undefined, done: Callback<undefined>): void
+  delete(name: string, requester: Requester | undefined, done: Callback<undefined>, condition?: MetadataCondition): void
   /** The store's bucket for Redis database 0. It need not exist. */
   readonly redisBucket: string
   setRedisBucket(name: string, requester: Requester | undefined, done: Callback<undefined>): void

@@ -18,6 +18,7 @@ import {
 } from '../cluster/topology/topology.ts'
 import {
   isSameUsers,
+  subjectOf,
   type UserChange,
   type UserChangeResult,
   type UserSet,
@@ -25,8 +26,9 @@ import {
 } from '../cluster/topology/users.ts'
 import type { Logger } from '../env.ts'
 import type { RequestedBucketProperties } from '../model/bucket-shape.ts'
-import type { Requester, ResolvedBucket } from '../model/requests.ts'
+import type { MetadataCondition, Requester, ResolvedBucket } from '../model/requests.ts'
 import { etagBaseMax, nextETagBase } from '../model/versions/strong/etag-base.ts'
+import { checkBucket, checkUser } from '../server/metadata-conditions.ts'
 import type { ThreadMetadata } from '../threads/messages.ts'
 import type { NodeRecord } from './data-directory/node-record.ts'
 import { logChanges, metadataEvents } from './monitoring/change-events.ts'
@@ -110,6 +112,7 @@ export class MetadataRegistry {
     name: string,
     properties: RequestedBucketProperties,
     requester?: Requester,
+    condition?: MetadataCondition,
   ): Promise<{ bucket: ResolvedBucket; created: boolean }> {
     // Check only a newly requested limit. A stored limit that is now too large is capped instead.
     const { valueBytesMax } = properties
@@ -120,7 +123,7 @@ export class MetadataRegistry {
     const isNamed = (bucket: { readonly name: string }): boolean => bucket.name === name
     let [created, buckets] = [false, this.#stored.buckets]
     await this.#change(requester, (before) => {
-      const after = withBucket(before, name, properties)
+      const after = checkBucket(before.buckets, name, condition) ?? withBucket(before, name, properties)
       created = !before.buckets.some(isNamed)
       buckets = (isRefusal(after) ? before : after).buckets
       return after
@@ -131,8 +134,11 @@ export class MetadataRegistry {
     }
   }
 
-  async deleteBucket(name: string, requester?: Requester): Promise<void> {
-    await this.#change(requester, (before) => withoutBucket(before, name))
+  async deleteBucket(name: string, requester?: Requester, condition?: MetadataCondition): Promise<void> {
+    await this.#change(
+      requester,
+      (before) => checkBucket(before.buckets, name, condition) ?? withoutBucket(before, name),
+    )
   }
 
   /** Makes a bucket Redis database 0. @throws CONFLICT if the cluster version is too old */
@@ -163,13 +169,17 @@ export class MetadataRegistry {
     })
   }
 
-  async changeUsers(change: UserChange, requester?: Requester): Promise<UserChangeResult> {
+  async changeUsers(
+    change: UserChange,
+    requester?: Requester,
+    condition?: MetadataCondition,
+  ): Promise<UserChangeResult> {
     if (change.type === 'putUser' || this.hasUsers) await this.#options.checkUsersAllowed()
     let created = false
     const unconfirmed = await this.#change(requester, (before) => {
       const present = this.#usersOf(before)
       created = change.type === 'putUser' && !present.users.some(({ name }) => name === change.name)
-      return usersAfter(present, change)
+      return checkUser(present.users, subjectOf(change), condition) ?? usersAfter(present, change)
     })
     return { created, unconfirmed }
   }

@@ -388,15 +388,16 @@ export class Node {
     if (request.op === 'slowLog') return this.load.slowLog(request.requester)
     if (request.op === 'resetSlowLog') return this.load.resetSlowLog()
     if (request.op === 'setDevLink') return this.#server!.devLink!(request.isCut)
-    const { requester } = request
+    const { requester, condition } = request
     if (request.op === 'status') return this.status.gather(request.sinceMs, requester)
     if (request.op === 'upgrade') return this.#upgrade(requester)
-    if (request.op === 'putBucket') return this.metadata.putBucket(request.name, request.properties, requester)
-    if (request.op === 'deleteBucket') return this.metadata.deleteBucket(request.name, requester)
+    if (request.op === 'putBucket')
+      return this.metadata.putBucket(request.name, request.properties, requester, condition)
+    if (request.op === 'deleteBucket') return this.metadata.deleteBucket(request.name, requester, condition)
     if (request.op === 'setRedisBucket') return this.metadata.setRedisBucket(request.name, requester)
     if (request.op === 'raiseETags')
       return this.metadata.raiseETags(request.backedUp, wallClockOf(this.time.clock).epochMs(), requester)
-    if (requester?.name !== anonymous.name) return this.metadata.changeUsers(request.change, requester)
+    if (requester?.name !== anonymous.name) return this.metadata.changeUsers(request.change, requester, condition)
     // Refuse anonymous changes of users, or any client of an open store could lock its owner out.
     const advice = 'Add the first admin on the host of a node: sunwise user add NAME --role admin --data-dir DIR'
     throw new SunwiseError('CONFLICT', `Cannot change users over the network while the store has none. ${advice}`)

@@ -2,7 +2,7 @@
 import { SunwiseError } from '../base/errors.ts'
 import type { Clock } from '../env.ts'
 import type { RequestedBucketProperties } from '../model/bucket-shape.ts'
-import type { BucketAdmin, Callback, Requester, ResolvedBucket } from '../model/requests.ts'
+import type { BucketAdmin, Callback, MetadataCondition, Requester, ResolvedBucket } from '../model/requests.ts'
 import type { AdminCalls } from './admin-calls.ts'
 import type { ThreadMetadata } from './messages.ts'
 
@@ -52,12 +52,18 @@ export class BucketTable implements BucketAdmin {
     properties: RequestedBucketProperties,
     requester: Requester | undefined,
     done: Callback<{ readonly bucket: ResolvedBucket; readonly created: boolean }>,
+    condition?: MetadataCondition,
   ): void {
-    this.#calls.send({ op: 'putBucket', name, properties, requester }, done)
+    this.#calls.send({ op: 'putBucket', name, properties, requester, condition }, done)
   }
 
-  delete(name: string, requester: Requester | undefined, done: Callback<undefined>): void {
-    this.#calls.send({ op: 'deleteBucket', name, requester }, done)
+  delete(
+    name: string,
+    requester: Requester | undefined,
+    done: Callback<undefined>,
+    condition?: MetadataCondition,
+  ): void {
+    this.#calls.send({ op: 'deleteBucket', name, requester, condition }, done)
   }
 
   setRedisBucket(name: string, requester: Requester | undefined, done: Callback<undefined>): void {

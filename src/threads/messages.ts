@@ -15,7 +15,7 @@ import type { ShardMemory } from '../engine/storage/shard-memory.ts'
 import type { CatalogTables } from '../engine/storage/tables/table-catalog.ts'
 import type { CatalogEdit } from '../env.ts'
 import type { RequestedBucketProperties } from '../model/bucket-shape.ts'
-import type { Requester, ResolvedBucket } from '../model/requests.ts'
+import type { MetadataCondition, Requester, ResolvedBucket } from '../model/requests.ts'
 import type { PinnedDirectory } from '../os/disk/pinned-directory.ts'
 import type { CounterMemory } from '../server/client-counters.ts'
 import type { ListenOptions } from '../server/listener.ts'
@@ -188,7 +188,11 @@ export type ToThread =
   /** Release pinned files: only the log, once it is copied, or everything. */
   | { readonly type: 'release'; readonly what: 'log' | 'all' }
 
-export type AdminRequest = { readonly requester?: Requester | undefined } & (
+export type AdminRequest = {
+  readonly requester?: Requester | undefined
+  /** Only for a change of a bucket or a user. */
+  readonly condition?: MetadataCondition | undefined
+} & (
   | { readonly op: 'putBucket'; readonly name: string; readonly properties: RequestedBucketProperties }
   | { readonly op: 'deleteBucket'; readonly name: string }
   | { readonly op: 'setRedisBucket'; readonly name: string }

@@ -1,7 +1,7 @@
 /** This thread's copy of the users and tokens. The node thread makes the changes. */
 
 import type { Token, User, UserAdmin, UserChange, UserChangeResult } from '../cluster/topology/users.ts'
-import type { Callback, Requester } from '../model/requests.ts'
+import type { Callback, MetadataCondition, Requester } from '../model/requests.ts'
 import type { AdminCalls } from './admin-calls.ts'
 import type { ThreadMetadata } from './messages.ts'
 
@@ -35,8 +35,13 @@ export class UserTable implements UserAdmin {
     return [...this.#tokens.values()]
   }
 
-  change(change: UserChange, requester: Requester, done: Callback<UserChangeResult>): void {
-    this.#calls.send({ op: 'changeUsers', change, requester }, done)
+  change(
+    change: UserChange,
+    requester: Requester,
+    done: Callback<UserChangeResult>,
+    condition?: MetadataCondition,
+  ): void {
+    this.#calls.send({ op: 'changeUsers', change, requester, condition }, done)
   }
 
   replace({ users, tokens, usersVersion }: Users): void {

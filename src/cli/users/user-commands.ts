@@ -52,12 +52,12 @@ async function tokenIdsOf(client: HttpClient, name: string): Promise<unknown[]> 
 /** Fails if another admin has added the name meanwhile, for example while the password was typed. */
 async function addNew(client: HttpClient, name: string, user: Row): ReturnType<HttpClient['admin']> {
   try {
-    return await client.admin('PUT', `users/${name}`, { ...user, replace: false })
+    return await client.admin('PUT', `users/${name}`, user, { 'if-none-match': '*' })
   } catch (error) {
     if (!(error instanceof SunwiseError)) throw error
-    if (error.extra?.['refused'] === 'USER_EXISTS') throw userExists(name)
+    if (error.code === 'PRECONDITION_FAILED') throw userExists(name)
     // A node of release 0.1.0 refuses the condition, so only this command can check it.
-    if (error.extra?.['property'] !== 'replace') throw error
+    if (error.code !== 'BAD_REQUEST') throw error
     if ((await userNamed(client, name)) !== undefined) throw userExists(name)
     return await client.admin('PUT', `users/${name}`, user)
   }

@@ -280,8 +280,8 @@ export type RefusalCode =
   | 'BUCKET_NEEDED'
   | 'BUCKET_UNKNOWN'
   | 'TOO_MANY_BUCKETS'
+  | 'PRECONDITION_FAILED'
   | 'BAD_USER'
-  | 'USER_EXISTS'
   | 'USER_UNKNOWN'
   | 'TOKEN_UNKNOWN'
   | 'TOO_MANY_USERS'
@@ -322,6 +322,7 @@ export function errorOfRefusal({ refused, why }: TopologyRefusal): SunwiseError 
 const errorCodes: Readonly<Partial<Record<RefusalCode, ErrorCode>>> = {
   BAD_BUCKET: 'BAD_BUCKET',
   BAD_USER: 'BAD_USER',
+  PRECONDITION_FAILED: 'PRECONDITION_FAILED',
   TOO_MANY_BUCKETS: 'TOO_MANY_BUCKETS',
   BUCKET_UNKNOWN: 'BUCKET_NOT_FOUND',
   USER_UNKNOWN: 'USER_NOT_FOUND',

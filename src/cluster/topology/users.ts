@@ -8,7 +8,7 @@ import type { SunwiseError } from '../../base/errors.ts'
 import { type Infer, isEqual, problemOf } from '../../base/shape.ts'
 import { ClusterLimits } from '../../config.ts'
 import type { Role } from '../../model/names.ts'
-import type { Requester } from '../../model/requests.ts'
+import type { MetadataCondition, Requester } from '../../model/requests.ts'
 import { refusal, type TopologyRefusal } from './topology.ts'
 import { tokenShape, userShape } from './topology-shapes.ts'
 
@@ -29,8 +29,6 @@ export type UserChange =
       readonly role: Role
       readonly buckets?: readonly string[] | undefined
       readonly passwordHash?: string | undefined
-      /** Refuses the change if the user exists. */
-      readonly mustBeNew?: boolean
     }
   /** Also revokes the user's tokens. */
   | { readonly type: 'deleteUser'; readonly name: string }
@@ -61,11 +59,13 @@ export type UserAdmin = {
    * Makes a change. `done` runs when all serving threads of every reachable member apply it. Fails
    * with BAD_USER, USER_NOT_FOUND, TOKEN_NOT_FOUND or CONFLICT. An open store refuses all changes:
    * its first admin comes from the control socket or from a file. The caller checks permissions.
+   * `condition` applies to the user that `subjectOf` names.
    */
   change(
     change: UserChange,
     requester: Requester,
     done: (error: SunwiseError | undefined, result: UserChangeResult | undefined) => void,
+    condition?: MetadataCondition,
   ): void
 }
 
@@ -82,6 +82,12 @@ export function describeUser({ name, role, buckets }: Pick<User, 'name' | 'role'
 /** Returns a token as responses show it: without its hash. */
 export function describeToken({ id, user, description, createdAtMs }: Token) {
   return { id, user, description: description ?? null, createdAtMs }
+}
+
+/** Returns the name of the user that a change is about. A revocation names none, and gives an empty text. */
+export function subjectOf(change: UserChange): string {
+  if (change.type === 'revokeToken') return ''
+  return change.type === 'createToken' ? change.token.user : change.name
 }
 
 /** Returns the users and tokens after a change. */
@@ -124,11 +130,9 @@ export function userProblems({ users, tokens }: UserSet): readonly string[] {
 
 function withUser(
   { users, tokens }: UserSet,
-  { name, role, buckets, passwordHash, mustBeNew }: Omit<UserChange & { type: 'putUser' }, 'type'>,
+  { name, role, buckets, passwordHash }: Omit<UserChange & { type: 'putUser' }, 'type'>,
 ): UserSet | TopologyRefusal {
   const present = users.find((user) => user.name === name)
-  if (present !== undefined && mustBeNew === true)
-    return refusal('USER_EXISTS', `Cannot add user "${name}": it exists already`)
   const hash = passwordHash ?? present?.passwordHash
   if (hash === undefined) return refusal('BAD_USER', 'Cannot add a user without a password')
   const requested = { name, role, buckets, passwordHash: hash }

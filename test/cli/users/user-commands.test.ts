@@ -35,12 +35,11 @@ test('user add replaces a user only with a flag, and a user that is added again 
 test('user add notices a name that is taken meanwhile, also at a node that does not know the condition', async () => {
   await using server = await FakeServer.start()
   const state = { isOld: true, isRaced: false, users: [] as object[], puts: 0 }
-  server.intercept = ({ method, body }, response) => {
+  server.intercept = ({ method, headers }, response) => {
     if (method === 'GET') return Boolean(response.end(JSON.stringify({ users: state.users })))
     if (state.isRaced) state.users = [{ name: 'ops', role: 'monitor', buckets: null }]
-    if (JSON.parse(`${body}`).replace === false) {
-      if (state.isOld) FakeServer.problem(response, 'UNPROCESSABLE', { property: 'replace' })
-      else FakeServer.problem(response, 'CONFLICT', { refused: 'USER_EXISTS' })
+    if (headers['if-none-match'] === '*') {
+      FakeServer.problem(response, state.isOld ? 'BAD_REQUEST' : 'PRECONDITION_FAILED')
       return true
     }
     state.puts++

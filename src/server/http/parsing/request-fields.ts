@@ -7,7 +7,7 @@ import { SunwiseError } from '../../../base/errors.ts'
 import { plainETag } from '../../../base/etag.ts'
 import { quote } from '../../../base/suggestion.ts'
 import { Limits } from '../../../config.ts'
-import type { ETag } from '../../../model/requests.ts'
+import type { ETag, MetadataCondition } from '../../../model/requests.ts'
 import { decodeBase64Url } from './base64.ts'
 
 const sunwiseName = /^(?:x-)?sunwise[-_]/i
@@ -191,6 +191,23 @@ export function parseContext(text: string): Uint8Array {
   const context = text.length === 0 || text.length > charactersMax ? undefined : decodeBase64Url(text)
   if (context !== undefined) return context
   throw new SunwiseError('BAD_CONTEXT', 'The context is not valid base64url; read the key again')
+}
+
+/** @throws SunwiseError `BAD_REQUEST` unless the field is missing or `*` */
+export function ifNoneMatchOfWrite(fields: RequestFields): '*' | undefined {
+  const text = fields.ifNoneMatch?.trim()
+  if (text === undefined || text === '*') return text
+  throw new SunwiseError(
+    'BAD_REQUEST',
+    'A write supports only If-None-Match: *, which requires that nothing is there yet',
+  )
+}
+
+/** Returns the condition of a change of a bucket or a user, if it has one. @throws SunwiseError `BAD_REQUEST` */
+export function metadataConditionOf(fields: RequestFields): MetadataCondition | undefined {
+  if ((fields.ifMatch ?? fields.ifNoneMatch) === undefined) return undefined
+  const ifMatch = fields.ifMatch === undefined ? undefined : parseEntityTags('If-Match', fields.ifMatch)
+  return { ifMatch, ifNoneMatch: ifNoneMatchOfWrite(fields) }
 }
 
 /**

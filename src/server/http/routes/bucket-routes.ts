@@ -4,11 +4,14 @@
  */
 import { formatDurationMs } from '../../../base/duration.ts'
 import { hasProperties } from '../../../cluster/topology/buckets.ts'
+import { errorOfRefusal } from '../../../cluster/topology/topology.ts'
 import type { RequestedBucketProperties } from '../../../model/bucket-shape.ts'
 import { redisBucketName, strongBucketName } from '../../../model/names.ts'
 import type { ResolvedBucket } from '../../../model/requests.ts'
 import { etagBaseMax } from '../../../model/versions/strong/etag-base.ts'
+import { checkBucket, etagOfBucket, storedBucketOf } from '../../metadata-conditions.ts'
 import type { HttpContext } from '../http-context.ts'
+import { metadataConditionOf } from '../parsing/request-fields.ts'
 import { forbidden, withCaller } from '../requests/access.ts'
 import { bodySchema } from '../requests/json-body.ts'
 import { jsonResponse, type Route, responding, respondWith } from '../route.ts'
@@ -44,9 +47,14 @@ const size = {
     description: 'The estimated size of the keys and their values, without replicas or compression',
   },
 }
+const etag = {
+  ...text,
+  description:
+    'For If-Match. It changes with the properties, and when the bucket is created again. Missing in a backup',
+}
 const bucketSchema = named(
   'Bucket',
-  object({ name: text, ...properties, ...size }, ['name', ...Object.keys(properties)]),
+  object({ name: text, ...properties, etag, ...size }, ['name', ...Object.keys(properties)]),
 )
 
 /** Returns a bucket as clients see it, without its internal id. */
@@ -67,11 +75,15 @@ function bucketJson(bucket: ResolvedBucket): Record<string, unknown> {
 
 type BucketFormat = (bucket: ResolvedBucket) => Record<string, unknown>
 
-/** Returns a function like `bucketJson` that adds the size. A bucket that is newer than the estimates is empty. */
+/** Returns a function like `bucketJson` that adds the etag and the size. A bucket that is newer than the estimates is empty. */
 function withSizes({ services }: HttpContext): BucketFormat {
   const sizes = services.bucketSizes()
   const empty = sizes.size > 0 ? { keys: 0, bytes: 0 } : undefined
-  return (bucket) => ({ ...bucketJson(bucket), ...(sizes.get(bucket.name) ?? empty) })
+  return (bucket) => ({
+    ...bucketJson(bucket),
+    etag: etagOfBucket(storedBucketOf(bucket)),
+    ...(sizes.get(bucket.name) ?? empty),
+  })
 }
 
 const listMembers = {
@@ -174,12 +186,13 @@ const putBucket: Route<Omit<RequestedBucketProperties, 'ttlMs'> & { readonly ttl
   path,
   access: 'monitor',
   summary: 'Creates a bucket, or changes its properties. Needs the role admin, unless nothing changes',
+  headers: ['If-Match', 'If-None-Match'],
   body: bodySchema(properties),
   responses: {
     200: jsonResponse('Changed', bucketSchema),
     201: { ...jsonResponse('Created', bucketSchema), headers: ['Location'] },
   },
-  errors: ['BAD_TTL', 'CONFLICT', 'QUORUM_NOT_MET', 'TOO_MANY_BUCKETS'],
+  errors: ['BAD_TTL', 'CONFLICT', 'PRECONDITION_FAILED', 'QUORUM_NOT_MET', 'TOO_MANY_BUCKETS'],
   handle(request, { params, body: { ttl, ...others } }) {
     const changed =
       ttl === undefined ? others : { ...others, ttlMs: ttl === null || ttl === 'none' ? null : parseTtlMs(ttl) }
@@ -189,13 +202,16 @@ const putBucket: Route<Omit<RequestedBucketProperties, 'ttlMs'> & { readonly ttl
       request.respondJson(created ? 201 : 200, headers, JSON.stringify(withSizes(request.httpContext)(bucket)))
     }
     const { buckets } = request.httpContext
+    const condition = metadataConditionOf(request.fields)
     withCaller(request, (caller) => {
       if (caller.may('admin', params.bucket))
-        return buckets.put(params.bucket, changed, request.requester, responding(request, respond))
+        return buckets.put(params.bucket, changed, request.requester, responding(request, respond), condition)
       // An application declares its buckets at every start, and should not need the role `admin`
       // for that. So a PUT that changes nothing succeeds. Its response reveals no more than a GET.
       const bucket = buckets.find(params.bucket)
       if (bucket === undefined || !hasProperties(bucket, changed)) throw forbidden(caller, 'admin', params.bucket)
+      const refused = checkBucket([storedBucketOf(bucket)], bucket.name, condition)
+      if (refused !== undefined) throw errorOfRefusal(refused)
       respond({ created: false, bucket })
     })
   },
@@ -207,14 +223,18 @@ const deleteBucket: Route = {
   path,
   access: 'admin',
   summary: 'Deletes a bucket with all its keys',
+  headers: ['If-Match'],
   responses: { 204: { description: 'Deleted' } },
-  errors: ['BUCKET_NOT_FOUND', 'CONFLICT', 'QUORUM_NOT_MET'],
+  errors: ['BUCKET_NOT_FOUND', 'CONFLICT', 'PRECONDITION_FAILED', 'QUORUM_NOT_MET'],
   handle(request, { params }) {
-    const { name } = findBucket(request.httpContext, params.bucket)
+    const condition = metadataConditionOf(request.fields)
+    // This thread's copy of the buckets may be behind, so it does not decide a condition.
+    if (condition === undefined) findBucket(request.httpContext, params.bucket)
     request.httpContext.buckets.delete(
-      name,
+      params.bucket,
       request.requester,
       responding(request, () => request.respond(204, [], undefined)),
+      condition,
     )
   },
 }

@@ -30,6 +30,7 @@ import type { HttpContext } from '../http-context.ts'
 import {
   acceptsLines,
   checkContentType,
+  ifNoneMatchOfWrite,
   parseContext,
   parseEntityTags,
   type RequestFields,
@@ -82,11 +83,7 @@ function readOptionsOf({ user }: HttpRequest, { r, timeoutMs }: Readonly<Query>)
 function writeOptionsOf(request: HttpRequest, query: Readonly<Query>): WriteRequestOptions {
   const { fields } = request
   const contentType = request.method === 'PUT' ? contentTypeOf(request) : undefined
-  const ifNoneMatch = fields.ifNoneMatch?.trim()
-  if (ifNoneMatch !== undefined && ifNoneMatch !== '*') {
-    const message = 'A write supports only If-None-Match: *, which requires that the key has no value'
-    throw new SunwiseError('BAD_REQUEST', message)
-  }
+  const ifNoneMatch = ifNoneMatchOfWrite(fields)
   // The identity lets the store recognize a client's retry of this write, and apply it only once.
   const identity = identityOf(query, query.isRepeat)
   return {

@@ -16,7 +16,9 @@ import { bucketNameRule, type Role, roles } from '../../../model/names.ts'
 import { Caller } from '../../auth/caller.ts'
 import { hashPassword, isPasswordHash, withoutSessionSecret, withSessionSecret } from '../../auth/passwords.ts'
 import { createToken } from '../../auth/tokens.ts'
+import { etagOfUser } from '../../metadata-conditions.ts'
 import { secretOf } from '../parsing/credentials.ts'
+import { metadataConditionOf } from '../parsing/request-fields.ts'
 import { authorize, forbidden, withCaller } from '../requests/access.ts'
 import { bodySchema } from '../requests/json-body.ts'
 import type { NodeHttpRequest } from '../requests/node-request.ts'
@@ -42,7 +44,11 @@ const password = {
   writeOnly: true,
   description: `a text of at least ${ConnectionLimits.passwordCharactersMin} characters`,
 }
-const replace = { ...flag, description: 'true, the default, or false to fail with CONFLICT if the user exists' }
+const etag = {
+  ...text,
+  description:
+    'For If-Match. It changes with the role, the buckets and the password, and when the user is created again',
+}
 const unconfirmed = {
   ...listOf(text),
   description: 'Names of the members that have not applied the change yet. They apply it when they return',
@@ -52,13 +58,13 @@ const changedUser = named('ChangedUser', whole({ ...userMembers, unconfirmed }))
 
 const usersOf = (request: NodeHttpRequest) => request.httpContext.services.users
 
-/** Makes a change, and responds with `document` and the members that have not applied it. */
+/** Makes a change under the request's condition, and responds with `document` and the members that have not applied it. */
 function change(request: NodeHttpRequest, change: UserChange, document: object = {}): void {
   const respond = ({ created, unconfirmed }: UserChangeResult): void => {
     const status = created || change.type === 'createToken' ? 201 : 200
     request.respondJson(status, [], JSON.stringify({ ...document, unconfirmed }))
   }
-  usersOf(request).change(change, request.requester, responding(request, respond))
+  usersOf(request).change(change, request.requester, responding(request, respond), metadataConditionOf(request.fields))
 }
 
 const credentialTypeOf = (request: NodeHttpRequest) => secretOf(request.fields.authorization ?? '')?.type
@@ -98,14 +104,17 @@ const getMe: Route = {
       'The user of the credentials',
       whole({
         ...userMembers,
+        etag: { ...etag, type: ['string', 'null'] },
         isOpen: { ...flag, description: 'The store has no users, so every caller is an admin' },
       }),
     ),
   },
   handle: (request) =>
-    withCaller(request, (caller) =>
-      respondWith(request, { ...describeUser(caller.requester), isOpen: caller === Caller.anonymous }),
-    ),
+    withCaller(request, (caller) => {
+      const user = usersOf(request).find(caller.name)
+      const etag = user === undefined ? null : etagOfUser(user)
+      respondWith(request, { ...describeUser(caller.requester), etag, isOpen: caller === Caller.anonymous })
+    }),
 }
 
 const postSession: Route = {
@@ -136,27 +145,32 @@ const listUsers: Route = {
   path: '/v1/users',
   access: 'admin',
   summary: 'Lists users and their roles',
-  responses: { 200: jsonResponse('All users', whole({ users: listOf(whole(userMembers)) })) },
-  handle: (request) => respondWith(request, { users: usersOf(request).all().map(describeUser) }),
+  responses: { 200: jsonResponse('All users', whole({ users: listOf(whole({ ...userMembers, etag })) })) },
+  handle: (request) =>
+    respondWith(request, {
+      users: usersOf(request)
+        .all()
+        .map((user) => ({ ...describeUser(user), etag: etagOfUser(user) })),
+    }),
 }
 
 const putUser: Route<{
   readonly role: Role
   readonly buckets?: string[] | null
   readonly password?: string
-  readonly replace?: boolean
 }> = {
   operationId: 'putUser',
   method: 'PUT',
   path: '/v1/users/{name}',
   access: 'admin',
   summary: 'Creates a user, or replaces its role and buckets. Only a new user needs a password',
-  body: bodySchema({ role: userMembers.role, buckets: userMembers.buckets, password, replace }, ['role']),
+  headers: ['If-Match', 'If-None-Match'],
+  body: bodySchema({ role: userMembers.role, buckets: userMembers.buckets, password }, ['role']),
   responses: { 200: jsonResponse('Changed', changedUser), 201: jsonResponse('Created', changedUser) },
-  errors,
+  errors: [...errors, 'PRECONDITION_FAILED'],
   handle(request, { params: { name }, body }) {
     const limit = usersOf(request).find(name)?.buckets
-    const mustBeNew = body.replace === false
+    const mustBeNew = metadataConditionOf(request.fields)?.ifNoneMatch !== undefined
     if (limit !== undefined && body.buckets === undefined && !mustBeNew) {
       const advice = `Send "buckets":${JSON.stringify(limit)} to keep that, or "buckets":null to allow all buckets`
       throw new SunwiseError('BAD_USER', `The user ${name} is limited to some buckets. ${advice}`)
@@ -165,7 +179,7 @@ const putUser: Route<{
     // Check access again, because the caller may have lost its role while the password was hashed.
     const put = (passwordHash?: string): void =>
       authorize(request, 'admin', undefined, () =>
-        change(request, { type: 'putUser', ...user, passwordHash, mustBeNew }, describeUser(user)),
+        change(request, { type: 'putUser', ...user, passwordHash }, describeUser(user)),
       )
     if (body.password === undefined) put()
     else withHash(request, body.password, put)
@@ -178,8 +192,9 @@ const deleteUser: Route = {
   path: '/v1/users/{name}',
   access: 'admin',
   summary: 'Removes a user and revokes its tokens',
+  headers: ['If-Match'],
   responses: { 200: jsonResponse('Removed', changed) },
-  errors: [...errors, 'USER_NOT_FOUND'],
+  errors: [...errors, 'PRECONDITION_FAILED', 'USER_NOT_FOUND'],
   handle: (request, { params: { name } }) => change(request, { type: 'deleteUser', name }),
 }
 
@@ -189,9 +204,10 @@ const setPassword: Route<{ readonly password: string }> = {
   path: '/v1/users/{name}/password',
   access: 'monitor',
   summary: 'Sets your own password. An admin sets that of any user',
+  headers: ['If-Match'],
   body: bodySchema({ password }, ['password']),
   responses: { 200: jsonResponse('Set', changed) },
-  errors: [...errors, 'USER_NOT_FOUND'],
+  errors: [...errors, 'PRECONDITION_FAILED', 'USER_NOT_FOUND'],
   handle(request, { params: { name }, body }) {
     const ifAllowed = (act: () => void): void =>
       withCaller(request, (caller) => {
@@ -226,7 +242,8 @@ const postToken: Route<{ readonly user?: string; readonly description?: string }
   method: 'POST',
   path: '/v1/tokens',
   access: 'monitor',
-  summary: 'Creates a token for yourself. An admin creates one for any user',
+  summary: 'Creates a token for yourself. An admin creates one for any user. If-Match applies to that user',
+  headers: ['If-Match'],
   body: bodySchema({
     user: { ...text, description: 'the name of a user' },
     description: { ...text, description: 'a text that says what the token is for' },
@@ -237,7 +254,7 @@ const postToken: Route<{ readonly user?: string; readonly description?: string }
       whole({ ...tokenMembers, token: text, unconfirmed }),
     ),
   },
-  errors: [...errors, 'USER_NOT_FOUND'],
+  errors: [...errors, 'PRECONDITION_FAILED', 'USER_NOT_FOUND'],
   handle: (request, { body }) =>
     withCaller(request, (caller) => {
       const { clock } = request.httpContext

@@ -4,9 +4,10 @@ export const requestHeaders = {
   'Sunwise-Context':
     'Causal context from an earlier response. The write replaces only the versions that it covers. ' +
     'A stale context does not fail the write',
-  'If-Match': 'The request applies only if the key has one of these etags. A write needs a strong bucket',
+  'If-Match':
+    'The request applies only if the key, the bucket or the user has one of these etags. A write of a key needs a strong bucket',
   'If-None-Match':
-    'A read returns 304 if the key has one of these etags. A write supports only *, which requires that the key has no value, and needs a strong bucket',
+    'A read returns 304 if the key has one of these etags. A write supports only *, which requires that the key has no value, or that the bucket or the user does not exist. A write of a key needs a strong bucket',
   'Idempotency-Key':
     'For 10 minutes, an equal request with this text gets the first response, and any other to the same tag or key gets 422. 1 to 255 visible ASCII characters. Needs a strong bucket',
   'Sunwise-Quorum':

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { etagOfBucket, storedBucketOf } from '../../../../src/server/metadata-conditions.ts'
 import { Harness } from '../http-harness.ts'
 
 const json = { 'Content-Type': 'application/json' }
@@ -31,10 +32,11 @@ test('Buckets are created, read, changed, listed and deleted', async () => {
     nonAtomicMulti: true,
     nonExclusiveNx: false,
   }
-  assert.deepEqual(JSON.parse(created.body.toString()), bucket)
+  const etag = () => etagOfBucket(storedBucketOf(harness.buckets.find('carts')!))
+  assert.deepEqual(JSON.parse(created.body.toString()), { ...bucket, etag: etag() })
   const changed = await put({ ttl: null, durability: null })
   assert.equal(changed.status, 200)
-  assert.deepEqual(JSON.parse(changed.body.toString()), { ...bucket, ttl: null, durability: null })
+  assert.deepEqual(JSON.parse(changed.body.toString()), { ...bucket, ttl: null, durability: null, etag: etag() })
   const read = await harness.json('GET', '/v1/buckets/carts')
   assert.equal(read['ttl'], null)
   const all = await harness.json('GET', '/v1/buckets')

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { gunzipSync } from 'node:zlib'
+import { etagOfUser } from '../../../../src/server/metadata-conditions.ts'
 import { Harness } from '../http-harness.ts'
 
 const paths = ['/', '/console/main.js', '/console/main.css', '/console/icon.svg']
@@ -40,5 +41,6 @@ test('/v1/me names the user of the credentials, and says whether the store is op
   assert.partialDeepStrictEqual(await me(), { role: 'admin', buckets: null, isOpen: true })
   harness.users.add('root', 'admin')
   const headers = { Authorization: `Bearer ${harness.users.add('ada', 'read', ['carts']).secret}` }
-  assert.deepEqual(await me(headers), { name: 'ada', role: 'read', buckets: ['carts'], isOpen: false })
+  const etag = etagOfUser(harness.users.find('ada')!)
+  assert.deepEqual(await me(headers), { name: 'ada', role: 'read', buckets: ['carts'], etag, isOpen: false })
 })

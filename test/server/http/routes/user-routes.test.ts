@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { ClusterLimits } from '../../../../src/config.ts'
 import { signSession } from '../../../../src/server/auth/sessions.ts'
+import { etagOfUser } from '../../../../src/server/metadata-conditions.ts'
 import { basic } from '../../auth/fake-users.ts'
 import { Harness } from '../http-harness.ts'
 
@@ -25,7 +26,11 @@ test('An admin creates, lists, changes and removes users and tokens, and sees no
   const ada = { name: 'ada@example', role: 'read', buckets: ['a', 'b'] }
   const created = await root('PUT', path, { role: 'read', buckets: ['b', 'a'], password })
   assert.deepEqual(created, { ...ada, unconfirmed, httpStatus: 201 })
-  assert.deepEqual((await root('GET', '/v1/users'))['users'], [ada, { name: 'root', role: 'admin', buckets: null }])
+  const users = [ada, { name: 'root', role: 'admin', buckets: null }].map((user) => ({
+    ...user,
+    etag: etagOfUser(harness.users.find(user.name)!),
+  }))
+  assert.deepEqual((await root('GET', '/v1/users'))['users'], users)
   assert.match(String((await root('PUT', path, { role: 'write' }))['detail']), /limited to some buckets/)
   const changed = await root('PUT', path, { role: 'write', buckets: null })
   assert.deepEqual(changed, { ...ada, role: 'write', buckets: null, unconfirmed, httpStatus: 200 })
@@ -140,13 +145,4 @@ test('The hashes of a backup cannot sign a session, also after a restore (slow)'
 test('A store without users creates no session', async () => {
   await using harness = await Harness.start()
   assert.equal((await harness.json('POST', '/v1/sessions'))['code'], 'USER_NOT_FOUND')
-})
-
-test('Of two concurrent requests that must not replace a user, one fails (slow)', async () => {
-  await using harness = await Harness.start()
-  const root = clientOf(harness, `Bearer ${harness.users.add('root', 'admin').secret}`)
-  const add = (role: string) => root('PUT', '/v1/users/ops', { role, password, replace: false })
-  const responses = await Promise.all([add('monitor'), add('admin')])
-  assert.deepEqual(responses.map(({ httpStatus }) => httpStatus).sort(), [201, 409])
-  assert.equal(harness.users.find('ops')?.role, responses.find(({ httpStatus }) => httpStatus === 201)!['role'])
 })
