@@ -77,16 +77,15 @@ export async function getJson<Result>(path: string, options?: RequestOptions): P
 }
 
 /**
- * Sends a change, with `document` as its body. An empty response gives undefined. `authorization`
- * replaces the session for this request.
+ * Sends a change, with `document` as its body. An empty response gives undefined. An
+ * `Authorization` in `headers` replaces the session for this request.
  */
 export async function sendJson<Result>(
   method: string,
   path: string,
   document?: object,
-  authorization?: string,
+  headers: Readonly<Record<string, string>> = {},
 ): Promise<Result> {
-  const headers: Record<string, string> = authorization === undefined ? {} : { Authorization: authorization }
   const content = document
     ? { body: JSON.stringify(document), headers: { ...headers, 'Content-Type': 'application/json' } }
     : { headers }

@@ -203,7 +203,7 @@ describe('siblings in the console', () => {
 
 describe('buckets in the console', () => {
   const plain: BucketJson = {
-    ...{ name: 'b', consistency: 'available', r: 'quorum', w: 'quorum' },
+    ...{ name: 'b', etag: '', consistency: 'available', r: 'quorum', w: 'quorum' },
     ...{ conflict: 'siblings', durability: null, ttl: null, valueBytesMax: 1, nonAtomicMulti: false },
     nonExclusiveNx: false,
   }

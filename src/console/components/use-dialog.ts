@@ -10,7 +10,8 @@ export type OpenDialog = (props: DialogProps) => ComponentChildren
 /** Returns the open dialog of a page, if it has one, and the function that opens one. */
 export function useDialog(onChanged: () => void): [ComponentChildren, (dialog: OpenDialog) => void] {
   const [opened, setOpened] = useState<{ dialog: OpenDialog }>()
-  const onClose = (): void => setOpened(undefined)
+  // A request may end after its dialog was closed, and must not close a later one.
+  const onClose = (): void => setOpened((now) => (now === opened ? undefined : now))
   const onDone = (text: string): void => {
     toast(text)
     onClose()

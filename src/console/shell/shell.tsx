@@ -1,6 +1,7 @@
 import { useErrorBoundary, useLayoutEffect, useRef } from 'preact/hooks'
 import { Empty, Failed } from '../components/states.tsx'
 import { Toasts } from '../components/toast.tsx'
+import { NewTokens } from '../pages/users/token-dialogs.tsx'
 import { discards, useRoute } from '../state/router.ts'
 import type { SessionUser } from '../state/session.ts'
 import { useShared } from '../state/shared.ts'
@@ -31,6 +32,7 @@ export function Shell({ user }: { user: SessionUser }) {
           <Content key={`${route.page} ${useShared(discards)}`} page={page} />
         </div>
       </main>
+      <NewTokens />
       <DiscardQuestion />
       <Toasts />
     </div>

@@ -35,7 +35,9 @@ export function basicAuthorization(name: string, password: string): string {
  * @throws ApiError
  */
 export async function logIn(authorization: string): Promise<void> {
-  const created = await sendJson<{ session: string }>('POST', '/v1/sessions', undefined, authorization)
+  const created = await sendJson<{ session: string }>('POST', '/v1/sessions', undefined, {
+    Authorization: authorization,
+  })
   await enter(`Bearer ${created.session}`)
 }
 

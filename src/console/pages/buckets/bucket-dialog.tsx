@@ -3,17 +3,22 @@
 import { useState } from 'preact/hooks'
 import { BucketLimits, Limits } from '../../../config.ts'
 import { bucketNameRule, isBucketName, levelNames } from '../../../model/names.ts'
-import { request, sendJson } from '../../api.ts'
+import { getJson, sendJson } from '../../api.ts'
+import { ifNew, type Send, useSeen } from '../../components/conditions.ts'
 import { Dialog } from '../../components/dialog.tsx'
 import { Field, TextField } from '../../components/field.tsx'
 import type { DialogProps } from '../../components/use-dialog.ts'
 import { formatBytes } from '../../format.ts'
+import { useLoad } from '../../state/requests.ts'
 import { useStatus } from '../../state/status.ts'
+import { bucketKind } from './bucket-api.ts'
 import { GuaranteeList } from './guarantee-list.tsx'
 import type { BucketJson } from './guarantees.ts'
+import { ttlOf, ttlProblem } from './ttl.ts'
 
 const defaults: BucketJson = {
   name: '',
+  etag: '',
   consistency: 'available',
   r: 'prefer-quorum',
   w: 'prefer-quorum',
@@ -36,27 +41,33 @@ type Props = DialogProps & { before?: BucketJson }
 const countsUpTo = (length: number): number[] => Array.from({ length }, (_, index) => index + 1)
 
 export function BucketDialog({ before, onDone, onClose }: Props) {
-  const [chosen, setBucket] = useState(before ?? defaults)
+  const { seen, ifSeen } = useSeen(bucketKind, before ?? defaults)
+  // The user's inputs are kept apart, so that they outlast a change of `seen`.
+  const [edits, setEdits] = useState<Partial<BucketJson>>({})
+  const [ttl = seen.ttl ?? '', setTtl] = useState<string>()
+  const [largest = String(seen.valueBytesMax || ''), setLargest] = useState<string>()
+  const limits = useLoad((signal) => getJson<{ valueBytesMax: number }>('/v1/limits', { signal }), []).value
+  const bytesMax = limits?.valueBytesMax ?? Limits.valueBytesMax
+  const chosen = { ...seen, ...edits }
   const isStrong = chosen.consistency === 'strong'
   const isMerging = !isStrong && chosen.conflict === 'merge'
   const bucket: BucketJson = {
     ...chosen,
     ...(isStrong && { ...strong, r: chosen.r === 'one' ? 'one' : 'quorum' }),
+    ...(!ttlProblem(ttl) && { ttl: ['', 'none'].includes(ttlOf(ttl)) ? null : ttlOf(ttl) }),
+    valueBytesMax: Number(largest),
     nonExclusiveNx: isMerging && chosen.nonExclusiveNx,
   }
+  const isLargestValid = largest === '' || (/^\s*[1-9]\d*\s*$/.test(largest) && bucket.valueBytesMax <= bytesMax)
   const { name, ...properties } = bucket
-  // Send only the changed properties. Sending the others would undo a concurrent change, and would
-  // store the server's current size limit as the bucket's own.
-  const changes = Object.entries(properties).filter(
-    ([property, value]) => value !== 0 && value !== (before ?? defaults)[property as keyof BucketJson],
-  )
+  // Sending all properties would store the server's current size limit as the bucket's own.
+  const changes = Object.entries(properties)
+    .filter(([property, value]) => value !== seen[property as keyof BucketJson])
+    .map(([property, value]) => [property, value === 0 ? null : value])
   const save = async (): Promise<void> => {
-    if (!isBucketName(name)) throw new Error(`The name of a bucket is ${bucketNameRule}`)
-    // The same request creates a bucket and changes one.
-    const path = `/v1/buckets/${name}`
-    if (before === undefined && (await request('GET', path, { allow: [404] })).ok)
-      throw new Error(`The bucket ${name} exists already`)
-    await sendJson('PUT', path, Object.fromEntries(changes))
+    const put: Send<void> = (condition) =>
+      sendJson('PUT', `/v1/buckets/${name}`, Object.fromEntries(changes), condition)
+    await (before ? ifSeen(put) : ifNew('bucket', put))
     onDone(`The bucket ${name} is ${before ? 'changed' : 'created'}.`)
   }
   const choice = <Name extends keyof BucketJson>(
@@ -67,7 +78,7 @@ export function BucketDialog({ before, onDone, onClose }: Props) {
     <select
       disabled={before !== undefined && immutable.includes(property)}
       value={options.indexOf(bucket[property])}
-      onChange={({ currentTarget }) => setBucket({ ...chosen, [property]: options[Number(currentTarget.value)] })}
+      onChange={({ currentTarget }) => setEdits({ ...edits, [property]: options[Number(currentTarget.value)] })}
     >
       {options.map((option, at) => (
         <option value={at}>{texts?.[at] ?? String(option)}</option>
@@ -81,12 +92,19 @@ export function BucketDialog({ before, onDone, onClose }: Props) {
       isWide
       title={before ? `Edit the bucket ${name}` : 'New bucket'}
       submitLabel={before ? 'Save changes' : 'Create bucket'}
-      canSubmit={before ? changes.length > 0 : name !== ''}
+      canSubmit={!before || changes.length > 0 || ttlProblem(ttl) !== undefined}
       onSubmit={save}
       onClose={onClose}
     >
       {before === undefined && (
-        <TextField label="Name" value={name} autocapitalize="off" onText={(name) => setBucket({ ...chosen, name })} />
+        <TextField
+          label="Name"
+          required
+          value={name}
+          problem={name !== '' && !isBucketName(name) && `A name has ${bucketNameRule}`}
+          autocapitalize="off"
+          onText={(name) => setEdits({ ...edits, name })}
+        />
       )}
       <div class="fields">
         <Field label="Consistency" hint="Cannot change later.">
@@ -107,18 +125,18 @@ export function BucketDialog({ before, onDone, onClose }: Props) {
         <TextField
           label="Time to live"
           placeholder="None, or 30s, 2h, 7d"
-          value={bucket.ttl ?? ''}
-          onText={(text) => setBucket({ ...chosen, ttl: text.trim() || null })}
+          value={ttl}
+          problem={ttlProblem(ttl)}
+          onText={setTtl}
         />
         <TextField
           label="Largest value, in bytes"
           hint={bucket.conflict === 'merge' ? mergingSizes : undefined}
-          type="number"
-          min={1}
+          inputMode="numeric"
           placeholder="As the server"
-          required={before !== undefined}
-          value={bucket.valueBytesMax || ''}
-          onText={(text) => setBucket({ ...chosen, valueBytesMax: Number(text) })}
+          value={largest}
+          problem={!isLargestValid && `Enter a whole number from 1 to ${bytesMax}, or nothing`}
+          onText={setLargest}
         />
         <Field label="Redis MULTI, MSET and RENAME across slots">
           {choice('nonAtomicMulti', [false, true], ['Refuse', 'Run step by step'])}
@@ -131,7 +149,7 @@ export function BucketDialog({ before, onDone, onClose }: Props) {
       </div>
       <section class="outcome stack" aria-live="polite">
         <h3>What this bucket will guarantee</h3>
-        <GuaranteeList bucket={bucket} before={before} />
+        <GuaranteeList bucket={bucket} before={before && seen} />
       </section>
     </Dialog>
   )

@@ -3,8 +3,10 @@ import { builtInBucketNames } from '../../../model/names.ts'
 import { sendJson } from '../../api.ts'
 import { Badge } from '../../components/badge.tsx'
 import { Button } from '../../components/button.tsx'
+import { useSeen } from '../../components/conditions.ts'
 import { Dialog } from '../../components/dialog.tsx'
 import { TextField } from '../../components/field.tsx'
+import { FieldError } from '../../components/form.tsx'
 import { Notice } from '../../components/notice.tsx'
 import { Page } from '../../components/page.tsx'
 import { Loaded } from '../../components/states.tsx'
@@ -14,10 +16,10 @@ import { useLoad } from '../../state/requests.ts'
 import { linkTo } from '../../state/router.ts'
 import { may } from '../../state/session.ts'
 import { useStatus } from '../../state/status.ts'
-import { listBuckets } from './bucket-api.ts'
+import { bucketKind, listBuckets, summaryOf } from './bucket-api.ts'
 import { BucketDialog } from './bucket-dialog.tsx'
 import { GuaranteeList } from './guarantee-list.tsx'
-import { type BucketJson, sizeLimitsOf } from './guarantees.ts'
+import type { BucketJson } from './guarantees.ts'
 
 export function BucketsPage() {
   const buckets = useLoad(listBuckets, [], { isLive: true })
@@ -44,14 +46,9 @@ export function BucketsPage() {
 }
 
 function BucketCard({ bucket, open }: { bucket: BucketJson; open(dialog: OpenDialog): void }) {
-  const { name, consistency, r, w, conflict, nonAtomicMulti, nonExclusiveNx } = bucket
-  const { put, edit } = sizeLimitsOf(bucket)
-  const sizes = [`values up to ${formatBytes(edit)}`, ...(put > edit ? [`a put up to ${formatBytes(put)}`] : [])]
-  const writes = consistency === 'strong' ? [] : [`w = ${w}`, conflict]
-  const properties = [consistency, `r = ${r}`, ...writes, ...(nonAtomicMulti ? ['non-atomic MULTI'] : [])]
-  if (nonExclusiveNx) properties.push('non-exclusive SET NX')
+  const { name } = bucket
   const openEdit = () => open((props) => <BucketDialog {...props} before={bucket} />)
-  const openDelete = () => open((props) => <DeleteDialog {...props} name={name} />)
+  const openDelete = () => open((props) => <DeleteDialog {...props} bucket={bucket} />)
   return (
     <section class="card" aria-label={name}>
       <header class="card-header">
@@ -71,7 +68,7 @@ function BucketCard({ bucket, open }: { bucket: BucketJson; open(dialog: OpenDia
       <div class="card-body stack">
         <BucketSize name={name} />
         <div class="row">
-          {[...properties, ...sizes].map((text) => (
+          {summaryOf(bucket).map((text) => (
             <Badge key={text}>{text}</Badge>
           ))}
         </div>
@@ -91,10 +88,14 @@ function BucketSize({ name }: { name: string }) {
   )
 }
 
-function DeleteDialog({ name, onDone, onClose }: DialogProps & { name: string }) {
+function DeleteDialog({ bucket, onDone, onClose }: DialogProps & { bucket: BucketJson }) {
+  const { name } = bucket
+  const { ifSeen } = useSeen(bucketKind, bucket)
+  const label = 'Type the name of the bucket to confirm'
   const [typed, setTyped] = useState('')
   const remove = async (): Promise<void> => {
-    await sendJson('DELETE', `/v1/buckets/${name}`)
+    if (typed.trim() !== name) throw new FieldError(label, `Type ${name} to delete this bucket`)
+    await ifSeen((condition) => sendJson('DELETE', `/v1/buckets/${name}`, undefined, condition))
     onDone(`The bucket ${name} is deleted.`)
   }
   return (
@@ -102,14 +103,13 @@ function DeleteDialog({ name, onDone, onClose }: DialogProps & { name: string })
       isDangerous
       title={`Delete the bucket ${name}?`}
       submitLabel="Delete bucket"
-      canSubmit={typed === name}
       onSubmit={remove}
       onClose={onClose}
     >
       <Notice tone="warning" title="All its keys are deleted, on every node">
         Only a backup can bring them back. Requests for this bucket fail from then on.
       </Notice>
-      <TextField label="Type the name of the bucket to confirm" value={typed} autocapitalize="off" onText={setTyped} />
+      <TextField label={label} value={typed} autocapitalize="off" onText={setTyped} />
     </Dialog>
   )
 }

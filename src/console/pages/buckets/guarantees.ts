@@ -8,6 +8,7 @@ type Level = (typeof levelNames)[number] | number
 /** A bucket as `/v1/buckets` returns it. */
 export type BucketJson = {
   readonly name: string
+  readonly etag: string
   readonly consistency: 'available' | 'strong'
   readonly r: Level
   readonly w: Level

@@ -10,25 +10,15 @@ import { type OpenDialog, useDialog } from '../../components/use-dialog.ts'
 import { formatDateTime } from '../../format.ts'
 import { useLoad } from '../../state/requests.ts'
 import { currentUser, may } from '../../state/session.ts'
-import {
-  PasswordDialog,
-  RemoveUserDialog,
-  RevokeDialog,
-  rightsOf,
-  TokenDialog,
-  type TokenJson,
-  UserDialog,
-  type UserJson,
-} from './user-dialogs.tsx'
+import { RevokeDialog, TokenDialog } from './token-dialogs.tsx'
+import { listUsers, rightsOf, type TokenJson, type UserJson } from './user-api.ts'
+import { PasswordDialog, RemoveUserDialog, UserDialog } from './user-dialogs.tsx'
 
 type Accounts = { readonly users: readonly UserJson[]; readonly tokens: readonly TokenJson[] }
 type Props = Accounts & { open(dialog: OpenDialog): void }
 
 async function loadAccounts(signal: AbortSignal): Promise<Accounts> {
-  const [{ users }, { tokens }] = await Promise.all([
-    may('admin') ? getJson<Accounts>('/v1/users', { signal }) : { users: [currentUser()!] },
-    getJson<Accounts>('/v1/tokens', { signal }),
-  ])
+  const [users, { tokens }] = await Promise.all([listUsers(signal), getJson<Accounts>('/v1/tokens', { signal })])
   return { users, tokens }
 }
 
@@ -73,7 +63,7 @@ function Users({ users, tokens, open }: Props) {
       <Button
         isSmall
         label={`Set password of ${name}`}
-        onClick={() => open((props) => <PasswordDialog {...props} name={name} />)}
+        onClick={() => open((props) => <PasswordDialog {...props} user={user} />)}
       >
         Set password
       </Button>
@@ -89,7 +79,7 @@ function Users({ users, tokens, open }: Props) {
             isSmall
             icon="trash"
             label={`Remove ${name}`}
-            onClick={() => open((props) => <RemoveUserDialog {...props} name={name} tokens={tokensOf(name)} />)}
+            onClick={() => open((props) => <RemoveUserDialog {...props} user={user} />)}
           />
         </>
       )}
