@@ -86,7 +86,8 @@ browserTest('Console: manages a user, and shows its token only once (nightly)', 
   await dialog.getByText('A user with this name exists already').waitFor()
   await node.json('DELETE', path)
   await button(page, 'Create user').click()
-  await button(page, `Edit ${login.user}`).waitFor()
+  await dialog.waitFor({ state: 'detached' })
+  await page.getByRole('cell', { name: 'read, write and delete the keys of default' }).waitFor()
   assert.equal(await statusOf(authorizationOf(login)), 204)
 
   await button(page, 'New token').click()
@@ -129,6 +130,12 @@ browserTest(
     await page.keyboard.press('Enter')
     await page.getByRole('dialog').getByText('This password is wrong').waitFor()
     await page.getByLabel('Your current password').fill(login.password)
+    // The old session is refused twice before the new one exists, which must not log the user out.
+    await page.route('**/v1/sessions', async (route) => {
+      for (let refusals = 0; refusals < 2; refusals++) await page.waitForResponse((each) => each.status() === 401)
+      assert.equal(await page.getByRole('dialog', { name: 'Log in' }).count(), 0)
+      await route.continue()
+    })
     await page.keyboard.press('Enter')
     await page.getByRole('dialog').waitFor({ state: 'detached' })
     await page.reload()

@@ -24,14 +24,14 @@ export type Session =
 
 export const session = new Shared<Session>({ state: 'checking' })
 const storageKey = 'sunwise.authorization'
+let isRenewing = false
 
 export function basicAuthorization(name: string, password: string): string {
   return `Basic ${btoa(String.fromCharCode(...new TextEncoder().encode(`${name}:${password}`)))}`
 }
 
 /**
- * Logs in with the value of an `Authorization` header, and does not keep it. Call it again after
- * the user has changed its own password.
+ * Logs in with the value of an `Authorization` header, and does not keep it.
  * @throws ApiError
  */
 export async function logIn(authorization: string): Promise<void> {
@@ -41,13 +41,24 @@ export async function logIn(authorization: string): Promise<void> {
   await enter(`Bearer ${created.session}`)
 }
 
+/** Runs a change that ends the user's own session, and logs in again. Refusals in between are expected. */
+export async function logInAfter(change: () => Promise<unknown>, authorization: string): Promise<void> {
+  isRenewing = true
+  try {
+    await change()
+    await logIn(authorization)
+  } finally {
+    isRenewing = false
+  }
+}
+
 /** `authorization` has a session, or is empty for an open store. */
 async function enter(authorization: string): Promise<void> {
   const user = await getJson<SessionUser>('/v1/me', { headers: authorization ? { Authorization: authorization } : {} })
   const reason = user.isOpen
     ? 'This store has users now.'
     : 'Your session has expired, or your password or token is no longer valid.'
-  setCredentials({ authorization, onRefused: () => logOut(reason) })
+  setCredentials({ authorization, onRefused: () => isRenewing || logOut(reason) })
   if (!user.isOpen) sessionStorage.setItem(storageKey, authorization)
   session.set({ state: 'loggedIn', user })
 }

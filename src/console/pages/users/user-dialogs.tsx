@@ -8,7 +8,7 @@ import { Field, TextField } from '../../components/field.tsx'
 import { Notice } from '../../components/notice.tsx'
 import type { DialogProps } from '../../components/use-dialog.ts'
 import { useLoad } from '../../state/requests.ts'
-import { basicAuthorization, currentUser, logIn, resumeSession } from '../../state/session.ts'
+import { basicAuthorization, currentUser, logInAfter, resumeSession } from '../../state/session.ts'
 import { listBuckets } from '../buckets/bucket-api.ts'
 import { useOwnPassword } from './own-password.tsx'
 import { besideField, change, rightsOf, type UserJson, userKind } from './user-api.ts'
@@ -126,12 +126,12 @@ export function PasswordDialog({ user, onChanged, onClose }: DialogProps & { use
   const [password, setPassword] = useState('')
   const own = useOwnPassword()
   const save = async (): Promise<void> => {
-    const wasSelf = isSelf(name)
     const done = `The password of ${name} is changed.`
-    await ifSeen((condition) => own.change(done, 'PUT', `${pathOf(name)}/password`, { password }, condition)).catch(
-      besideField('New password', 'BAD_USER'),
-    )
-    if (wasSelf) await logIn(basicAuthorization(name, password))
+    const set = () =>
+      ifSeen((condition) => own.change(done, 'PUT', `${pathOf(name)}/password`, { password }, condition)).catch(
+        besideField('New password', 'BAD_USER'),
+      )
+    await (isSelf(name) ? logInAfter(set, basicAuthorization(name, password)) : set())
     onClose()
     onChanged()
   }
