@@ -66,6 +66,10 @@ test('A single node changes a bucket or a user only if the condition holds (slow
     for (const bad of [{ 'if-match': etag }, { 'if-none-match': `"${etag}"` }])
       await expect(400, 'PUT buckets/carts', bad)
 
+    // What was read can be sent back. Only the header is a condition.
+    const { name: _name, ...read } = await fixture.listed('a', 'buckets', 'carts')
+    await expect(200, 'PUT buckets/carts', {}, { ...read, etag, keys: 1, bytes: 2, ttl: '1h' })
+
     // A user who is no admin may only declare the bucket as it is.
     await expect(201, 'PUT users/app', {}, { role: 'write', password })
     await expect(200, 'PUT buckets/carts', { ...loginOf('app'), ...(await ifSame()) })

@@ -52,6 +52,13 @@ const etag = {
   description:
     'For If-Match. It changes with the properties, and when the bucket is created again. Missing in a backup',
 }
+/** A client may send back the properties that it has read, together with these. */
+const ignored = Object.fromEntries(
+  Object.entries({ etag, ...size }).map(([name, { type }]) => [
+    name,
+    { type, description: 'as in a response. It is ignored' },
+  ]),
+)
 const bucketSchema = named(
   'Bucket',
   object({ name: text, ...properties, etag, ...size }, ['name', ...Object.keys(properties)]),
@@ -180,20 +187,27 @@ const getBucket: Route = {
     respondWith(request, withSizes(request.httpContext)(findBucket(request.httpContext, params.bucket))),
 }
 
-const putBucket: Route<Omit<RequestedBucketProperties, 'ttlMs'> & { readonly ttl?: string | null }> = {
+const putBucket: Route<
+  Omit<RequestedBucketProperties, 'ttlMs'> & {
+    readonly ttl?: string | null
+    readonly etag?: string
+    readonly keys?: number
+    readonly bytes?: number
+  }
+> = {
   operationId: 'putBucket',
   method: 'PUT',
   path,
   access: 'monitor',
   summary: 'Creates a bucket, or changes its properties. Needs the role admin, unless nothing changes',
   headers: ['If-Match', 'If-None-Match'],
-  body: bodySchema(properties),
+  body: bodySchema({ ...properties, ...ignored }),
   responses: {
     200: jsonResponse('Changed', bucketSchema),
     201: { ...jsonResponse('Created', bucketSchema), headers: ['Location'] },
   },
   errors: ['BAD_TTL', 'CONFLICT', 'PRECONDITION_FAILED', 'QUORUM_NOT_MET', 'TOO_MANY_BUCKETS'],
-  handle(request, { params, body: { ttl, ...others } }) {
+  handle(request, { params, body: { ttl, etag: _etag, keys: _keys, bytes: _bytes, ...others } }) {
     const changed =
       ttl === undefined ? others : { ...others, ttlMs: ttl === null || ttl === 'none' ? null : parseTtlMs(ttl) }
     const respond = ({ created, bucket }: { readonly created: boolean; readonly bucket: ResolvedBucket }): void => {
