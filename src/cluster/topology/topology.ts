@@ -291,8 +291,6 @@ export type RefusalCode =
   /** The users have changed since the request was accepted (requester.ts). */
   | 'CREDENTIALS_INVALID'
   | 'RIGHTS_LOST'
-  /** The cluster is not in the state that the operator saw. */
-  | 'CLUSTER_CHANGED'
   /** A node has not confirmed the new cluster version. */
   | 'NOT_PREPARED'
   | 'MOVES_UNDER_WAY'
@@ -329,5 +327,4 @@ const errorCodes: Readonly<Partial<Record<RefusalCode, ErrorCode>>> = {
   TOKEN_UNKNOWN: 'TOKEN_NOT_FOUND',
   CREDENTIALS_INVALID: 'UNAUTHENTICATED',
   RIGHTS_LOST: 'FORBIDDEN',
-  CLUSTER_CHANGED: 'PRECONDITION_FAILED',
 }

@@ -31,5 +31,5 @@ export function checkETag(
 ): TopologyRefusal | undefined {
   if (ifMatch === undefined || ifMatch.includes(clusterETagOf(topology, isAlive))) return undefined
   const why = 'a node or a setting of the cluster has changed meanwhile'
-  return refusal('CLUSTER_CHANGED', `Cannot make the change: ${why}. Check the new state, and try again`)
+  return refusal('PRECONDITION_FAILED', `Cannot make the change: ${why}. Check the new state, and try again`)
 }

@@ -59,7 +59,8 @@ export function checkWriteFields(fields: RequestFields, route: Route): void {
       throw new SunwiseError('NEEDS_STRONG_BUCKET', `${refusal}; it needs a strong bucket, so ${otherwise}`)
     }
     let advice = 'it applies only to keys'
-    if (member === 'ifMatch') advice = 'it applies only to keys, buckets and users'
+    if (member === 'ifMatch')
+      advice = 'it applies only to keys, buckets, users, and changes of members or their settings'
     if (member === 'ifNoneMatch') advice = 'it applies only to keys, and to a PUT of a bucket or a user'
     if (route.operationId === 'batch' || route.operationId === 'transaction')
       advice = `set '${member}' in each operation`

@@ -227,7 +227,7 @@ test('Changes that are requested at a member without a majority (nightly)', asyn
       const line = `POST /v1/cluster/remove ${JSON.stringify({ ...removal, mode })}`
       const { code, detail } = await fixture.call('c', bearer, line)
       assert.equal(code, 'FORBIDDEN')
-      assert.match(detail, /no majority.*--force --data-dir DIR/)
+      assert.match(detail, /no majority.*a second cluster.*--force --data-dir DIR/)
     }
     assert.equal((await cluster()).epoch, epoch)
     await using owner = fixture.owner('c')

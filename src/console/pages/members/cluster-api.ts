@@ -2,7 +2,7 @@
 import { createContext } from 'preact'
 import { useContext } from 'preact/hooks'
 import type { StatusNote } from '../../../cluster/status.ts'
-import { request } from '../../api.ts'
+import { sendJson } from '../../api.ts'
 import { feed } from '../../state/status.ts'
 
 export type Joiner = {
@@ -66,9 +66,8 @@ export type Plan = {
 }
 
 /** Fails with status 412 unless the cluster is still in the state `seen`. */
-export async function changeCluster<Result>(name: string, body: object, seen: Cluster): Promise<Result> {
-  const headers = { 'Content-Type': 'application/json', 'If-Match': `"${seen.etag}"` }
-  return (await request('POST', `/v1/cluster/${name}`, { headers, body: JSON.stringify(body) })).json()
+export function changeCluster<Result>(name: string, body: object, seen: Cluster): Promise<Result> {
+  return sendJson('POST', `/v1/cluster/${name}`, body, { 'If-Match': `"${seen.etag}"` })
 }
 
 function joinerOf(change: PreviewedChange): Joiner | undefined {

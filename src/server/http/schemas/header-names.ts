@@ -5,7 +5,7 @@ export const requestHeaders = {
     'Causal context from an earlier response. The write replaces only the versions that it covers. ' +
     'A stale context does not fail the write',
   'If-Match':
-    'The request applies only if the key, the bucket or the user has one of these etags. A write of a key needs a strong bucket',
+    'The request applies only if the key, the bucket, the user or the cluster has one of these etags. A write of a key needs a strong bucket',
   'If-None-Match':
     'A read returns 304 if the key has one of these etags. A write supports only *, which requires that the key has no value, or that the bucket or the user does not exist. A write of a key needs a strong bucket',
   'Idempotency-Key':
