@@ -80,7 +80,14 @@ browserTest('Console: colours and the focus stay when a node joins (nightly)', a
 browserTest('Console: the ring shows data that moves to a new node (nightly)', async ({ cluster, page, open }) => {
   await open('/#/ring')
   await partitions(page, 'healthy', 'all').waitFor()
-  const { name } = await cluster.addNode()
+  const { name } = await cluster.addNode(['--manual-join'])
+  await goTo(page, 'Members')
+  await page.getByRole('button', { name: `Add ${name}` }).press('Enter')
+  await page.getByRole('table', { name: 'Plan' }).waitFor()
+  await page.getByRole('dialog').locator('[type=submit]').click()
+  await page.getByText('Waiting nodes').waitFor({ state: 'detached' })
+  assert.equal(await page.locator('main :focus').count(), 1, 'The focus outlasts the button')
+  await goTo(page, 'Ring')
   await partitions(page, 'moving', 'some').waitFor()
   await page.getByText(`${name} is joining`).first().waitFor()
   // The first partitions have arrived. The whole move would take most of a minute.

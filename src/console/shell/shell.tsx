@@ -7,6 +7,7 @@ import type { SessionUser } from '../state/session.ts'
 import { useShared } from '../state/shared.ts'
 import { isLost, watchStatus } from '../state/status.ts'
 import { DiscardQuestion } from './discard-question.tsx'
+import { keepFocusIn } from './focus.ts'
 import { LostNode } from './lost-node.tsx'
 import { type ConsolePage, pages } from './pages.ts'
 import { Sidebar } from './sidebar.tsx'
@@ -17,6 +18,7 @@ export function Shell({ user }: { user: SessionUser }) {
   const page = pages.find(({ name }) => name === route.page)
   const main = useRef<HTMLElement>(null)
   useLayoutEffect(watchStatus, [])
+  useLayoutEffect(() => keepFocusIn(main.current!), [])
   useLayoutEffect(() => {
     document.title = `${page?.title ?? 'Not found'} · Sunwise`
     // The keyboard and screen readers continue in the new page.
