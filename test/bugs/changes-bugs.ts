@@ -79,9 +79,9 @@ export const bugs: readonly Bug[] = [
   {
     name: 'removes a full backup before its increments',
     patch: {
-      file: 'src/cli/backup/backup-retention.ts',
-      find: 'for (const backup of surplus.toReversed()) {',
-      replace: 'for (const backup of surplus) { for (const { number } of surplus) gone.add(number);',
+      file: 'src/cli/backup/retention-policy.ts',
+      find: 'return going',
+      replace: 'return going.reverse()',
     },
     test: inDirectory('A kill at any point leaves no increment without its full backup'),
   },
