@@ -10,6 +10,7 @@ import { ByteBudget } from '../base/memory/byte-budget.ts'
 import type { CoordinatorParts } from '../cluster/coordinator-parts.ts'
 import { bucketsChanged, waitedTooLong } from '../cluster/request-errors.ts'
 import { ThreadLimits } from '../config.ts'
+import { FrameTrait, hasTrait } from '../engine/frames/frame-traits.ts'
 import { type Handler, RequestFrame, type Service } from '../engine/frames/request-frame.ts'
 
 /**
@@ -66,7 +67,8 @@ export class CoordinatorQueue {
   /** Passes a request to its service, which checks that the client of a write still waits. */
   submit(service: Service, frame: RequestFrame, handler: Handler, token: number): void {
     this.#waiting.advance()
-    const isBehind = frame.mayWrite && this.#waitingInSlot.has(frame.slot)
+    // Unlike for `mayWrite`, a strong read that goes to the leader counts too.
+    const isBehind = hasTrait(frame.kind, FrameTrait.writes) && this.#waitingInSlot.has(frame.slot)
     if (!isBehind && this.#mayStart(frame)) this.#start(service, frame, handler, token)
     else if (this.#waitingMemory.admits(frame.bytes))
       this.#wait(service, new RequestFrame().copy(frame), handler, token)

@@ -27,7 +27,8 @@
 import type { MessagePort } from 'node:worker_threads'
 import type { ThreadId } from '../base/ids.ts'
 import { ThreadLimits } from '../config.ts'
-import { FrameKind, frameKindAt, isResponseKind } from '../engine/frames/frame.ts'
+import { FrameKind, frameKindAt } from '../engine/frames/frame.ts'
+import { FrameTrait, hasTrait } from '../engine/frames/frame-traits.ts'
 import { RequestFrame } from '../engine/frames/request-frame.ts'
 import type { Responses } from '../engine/shard/shard-responses.ts'
 import type { FrameTarget, Shards } from '../env.ts'
@@ -163,15 +164,13 @@ export class ThreadLinks implements Shards, Responses {
       consumer: new RingConsumer(link.incoming, { messageBytesMax: ThreadLimits.ringMessageBytesMax }),
       handle: (u8, i32, start, bytes) => {
         const kind = frameKindAt(u8, start)
-        if (isResponseKind(kind)) this.#onResponse(u8, i32, start, thread)
+        if (hasTrait(kind, FrameTrait.response)) this.#onResponse(u8, i32, start, thread)
         else if (kind === FrameKind.broadcast) this.onBroadcast(caller, u8, start, bytes)
         else this.#onCommand(caller, u8, i32, start, bytes)
         // Reading the clock would be a noticeable part of a plain write.
         const isQuick =
           bytes <= quickBytesMax &&
-          (kind === FrameKind.apply
-            ? isQuickRequest(u8, i32, start)
-            : kind < FrameKind.step || kind === FrameKind.response)
+          (kind === FrameKind.apply ? isQuickRequest(u8, i32, start) : hasTrait(kind, FrameTrait.quick))
         return !isQuick && performance.now() >= this.#endMs ? stopDrain : undefined
       },
       isDirty: false,

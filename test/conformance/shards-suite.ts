@@ -1,6 +1,7 @@
 /** Conformance tests of the `Shards` interface in env.ts. Every implementation must pass them. */
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
+import { FrameKind } from '../../src/engine/frames/frame.ts'
 import type { Shards } from '../../src/env.ts'
 import { fc } from '../support/property.ts'
 
@@ -26,7 +27,7 @@ export type ShardsUnderTest = {
 const frameBytesMin = 8
 /** First byte of every command here. Responses start with 129 or more. */
 const commandKind = 1
-const responseKind = 130
+const responseKind = FrameKind.response
 
 function byteOf(number: number, index: number): number {
   return (number * 37 + index * 11 + (index >> 8)) & 255

@@ -32,6 +32,7 @@ import {
   retryDelayMs,
   slowMinorityOf,
 } from '../../cluster/quorum.ts'
+import { CallError } from '../../cluster/replica/peer-calls.ts'
 import { healthOf } from '../../cluster/replica/replica-map.ts'
 import type { ReplicaPlan } from '../../cluster/replica/replica-plan.ts'
 import { newLeader } from '../../cluster/replica-waits.ts'
@@ -367,7 +368,9 @@ class LeaderRequest extends Operation {
     if (isClockRefusal) frame.flags |= RequestFlag.ignoresClock
     // A request also times out together with a proposal that it waits for, whose deadline may be
     // earlier. The first time, that is no reason to depose the leader.
-    const isFirstTimeout = result.code === 'TIMEOUT' && result.outcome === 'none' && this.#timeouts++ === 0
+    const hasResponded = !(result instanceof CallError) || result.reason === 'refused'
+    const isFirstTimeout =
+      hasResponded && result.code === 'TIMEOUT' && result.outcome === 'none' && this.#timeouts++ === 0
     if ((isClockRefusal || isFirstTimeout) && nowMs < this.#deadlineMs) return this.#send(nowMs)
     // A busy leader is no reason to fail, or to choose another one.
     if (result.code === 'OVERLOADED' && result.outcome === 'none') return this.#wait(result, nowMs)

@@ -46,7 +46,7 @@ export function encodeBulkLoad(
   for (const { key, values } of rows)
     bytesMax +=
       rangeHeadBytes + bulkEntryOverheadMax + key.length + values[0]!.contentType.length + values[0]!.value.length
-  return frameOf(bucketId, RequestFlag.changes, bytesMax, (writer, body) => {
+  return frameOf(bucketId, 0, bytesMax, (writer, body) => {
     writer.u64(Math.floor(stamp.timeUs / 1000))
     for (let at = 0; at < rows.length; ) {
       const { partition } = rows[at]!

@@ -14,6 +14,7 @@ import { pooledCopyOf } from '../../base/memory/byte-pool.ts'
 import { Limits, ThreadLimits } from '../../config.ts'
 import { Calls } from '../../engine/frames/calls.ts'
 import { FrameKind } from '../../engine/frames/frame.ts'
+import { FrameTrait, hasTrait } from '../../engine/frames/frame-traits.ts'
 import type { Dots } from '../../engine/frames/key-record.ts'
 import { handlerOf } from '../../engine/frames/operation.ts'
 import { type Handler, RequestFlag, RequestFrame, type Service } from '../../engine/frames/request-frame.ts'
@@ -147,9 +148,8 @@ export class LocalShards implements Service {
    * repair. Exchanges must read such a partition, because they restore it.
    */
   submit(frame: RequestFrame, handler: Handler, token: number): void {
-    // Only `read` and `prepare`, the two lowest kinds, can run on this thread. A read that must see
-    // this thread's earlier writes has to queue behind them in the shard.
-    if (frame.kind > FrameKind.prepare || frame.has(RequestFlag.afterWrites))
+    // A read that must see this thread's earlier writes has to queue behind them in the shard.
+    if (!hasTrait(frame.kind, FrameTrait.readsKey) || frame.has(RequestFlag.afterWrites))
       return this.sendRequest(frame, handler, token)
     // Get the proof before the record. A record that was read earlier may have lost to a rival
     // since, and the newer proof would wrongly show it as chosen
@@ -172,16 +172,14 @@ export class LocalShards implements Service {
     if (target instanceof SunwiseError) return handler.onResult(target, token)
     const sent = this.#sent.moveTo(target.u8, target.i32, target.start)
     frame.copyTo(sent)
-    // An `apply` request may only read, and its outcome is then `none` even without a response.
-    const mayWrite = kind === FrameKind.apply ? frame.has(RequestFlag.changes) : frame.mayWrite
-    sent.id = this.#calls.start(handler, token, shard, frame.deadline, mayWrite)
+    sent.id = this.#calls.start(handler, token, shard, frame.deadline, frame.mayWrite)
     sent.keyHash = this.hashOf(frame)
     // This thread may know of a loss of data before the shard does. The shard must then refuse an
     // edit, and mark its response to a write, because it may not see the versions to replace.
     if (frame.has(RequestFlag.replicated | RequestFlag.checked) && this.isResyncing(partition))
       sent.flags |= RequestFlag.resyncing
-    // These kinds may store data in the partition. Routine exchanges skip untouched partitions.
-    if (kind > FrameKind.prepare && kind < FrameKind.keepHint) this.touch(partition)
+    // Routine exchanges skip untouched partitions.
+    if (hasTrait(kind, FrameTrait.stores)) this.touch(partition)
     shards.commit(shard)
   }
 

@@ -12,6 +12,7 @@ import { copyWords, noBytes, noWords } from '../../base/bytes.ts'
 import { bufferBytesMin, type PooledBuffer, returnBuffer, takeBuffer } from '../../base/memory/buffer-pool.ts'
 import type { FrameTarget } from '../../env.ts'
 
+/** frame-traits.ts says how each is treated. */
 export const FrameKind = {
   // Requests for one key (request-frame.ts).
   read: 1,
@@ -43,10 +44,6 @@ export const FrameKind = {
   failure: 129,
   notification: 131,
 } as const
-
-/** Whether a frame is a request for one key. */
-export const isKeyKind = (kind: number): boolean => kind < FrameKind.list
-export const isResponseKind = (kind: number): boolean => kind >= FrameKind.response
 
 /** These read one field of a frame at which no cursor points. */
 export const frameKindAt = (u8: Uint8Array, start: number): number => u8[start]!

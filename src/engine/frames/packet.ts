@@ -16,7 +16,8 @@ import { DurabilityNumber, hintBucketId, Limits } from '../../config.ts'
 import type { FrameTarget } from '../../env.ts'
 import { slotOfKey } from '../../model/slots.ts'
 import { isU53 } from '../storage/portable-record.ts'
-import { Frame, FrameKind, isResponseKind } from './frame.ts'
+import { Frame } from './frame.ts'
+import { FrameTrait, hasTrait } from './frame-traits.ts'
 import { peerFlags, RequestFrame, requestHeaderBytes } from './request-frame.ts'
 import { ResponseFrame, responseHeaderBytes } from './response-frame.ts'
 
@@ -105,7 +106,7 @@ export class FrameReader {
   next(): RequestFrame | ResponseFrame | undefined {
     const left = this.#end - this.#at
     if (left < responseHeaderBytes) return undefined
-    const frame = isResponseKind(this.#frame.u8[this.#at]!) ? this.#result : this.#frame
+    const frame = hasTrait(this.#frame.u8[this.#at]!, FrameTrait.response) ? this.#result : this.#frame
     frame.start = this.#at
     if (frame.bodyBytes < 0 || frame.bodyBytes > left || frame.bytes > left) return undefined
     this.#at += frame.bytes
@@ -169,13 +170,12 @@ export class ReceivedPacket extends FrameReader {
 /** Whether the header of a request frame is one that another node may send. */
 function isPeerRequest(frame: RequestFrame): boolean {
   const { kind, keyBytes, keyStart } = frame
-  const isOfKey =
-    kind >= FrameKind.read &&
-    kind <= FrameKind.edit &&
-    keyBytes > 0 &&
-    frame.slot === slotOfKey(frame.u8, keyStart, keyStart + keyBytes)
+  const hasRightSlot = hasTrait(kind, FrameTrait.forKey)
+    ? keyBytes > 0 && frame.slot === slotOfKey(frame.u8, keyStart, keyStart + keyBytes)
+    : frame.slot < Limits.slots
   return (
-    (isOfKey || ((kind === FrameKind.list || kind === FrameKind.load) && frame.slot < Limits.slots)) &&
+    hasTrait(kind, FrameTrait.fromPeer) &&
+    hasRightSlot &&
     frame.bytes > requestHeaderBytes &&
     keyBytes <= Limits.keyBytesMax &&
     // Reserved buckets, such as that of the hints, are private to each node.
@@ -187,5 +187,5 @@ function isPeerRequest(frame: RequestFrame): boolean {
 }
 
 function isResult(result: ResponseFrame): boolean {
-  return result.kind <= FrameKind.failure && isU53(result.closedMs) && isU53(result.term)
+  return hasTrait(result.kind, FrameTrait.fromPeer) && isU53(result.closedMs) && isU53(result.term)
 }

@@ -39,6 +39,7 @@ import { partitionOfSlot, slotOfKey } from '../../model/slots.ts'
 import type { EncodedBounds } from '../../model/versions/dot-bounds.ts'
 import type { ByteRange } from '../storage/byte-range.ts'
 import { Frame, FrameKind } from './frame.ts'
+import { FrameTrait, hasTrait } from './frame-traits.ts'
 import type { ResponseFrame } from './response-frame.ts'
 
 export const requestHeaderBytes = 60
@@ -95,7 +96,7 @@ export const RequestFlag = {
   durable: 1 << 15,
   /** Apply, step: the leader has read the keys from a majority. */
   prepared: 1 << 16,
-  /** Apply, load: the request may change a key. */
+  /** Apply: the request may change a key. */
   changes: 1 << 17,
   /** Read: this node's disk was slow or has failed, so the coordinator asks its replica last. */
   hedged: 1 << 18,
@@ -208,7 +209,7 @@ export class RequestFrame extends Frame {
 
   /** Whether the request may change something. Its outcome is then unknown if no response arrives. */
   get mayWrite(): boolean {
-    return this.kind > FrameKind.prepare && this.kind !== FrameKind.list
+    return this.kind === FrameKind.apply ? this.has(RequestFlag.changes) : hasTrait(this.kind, FrameTrait.writes)
   }
 
   /** Whether the request is a read without `inTerm`, which needs no promises. */

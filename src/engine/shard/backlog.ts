@@ -19,7 +19,8 @@
  */
 
 import { ConnectionLimits } from '../../config.ts'
-import { FrameKind, frameKindAt } from '../frames/frame.ts'
+import { frameKindAt } from '../frames/frame.ts'
+import { FrameTrait, hasTrait } from '../frames/frame-traits.ts'
 import { keyHashAt, RequestFrame } from '../frames/request-frame.ts'
 import type { ShardClock } from './shard-responses.ts'
 import { copyOfFrame, type WaitingCommand } from './waiting-commands.ts'
@@ -81,7 +82,11 @@ export class Backlog {
    * queue has no space, and the caller must refuse the command.
    */
   admit(thread: number, u8: Uint8Array, i32: Int32Array, start: number, bytes: number): 'runs' | 'waits' | 'full' {
-    if ((this.#bytes === 0 && this.#excessBytes < shardTurnBytes) || !takesTurns(frameKindAt(u8, start))) return 'runs'
+    if (
+      (this.#bytes === 0 && this.#excessBytes < shardTurnBytes) ||
+      !hasTrait(frameKindAt(u8, start), FrameTrait.takesTurns)
+    )
+      return 'runs'
     const { keyHash: hash, user, bucketId } = new RequestFrame().moveTo(u8, i32, start)
     // `user` is a hash of the name, or 0. Bucket ids are negated, so that no bucket shares a queue
     // with a user.
@@ -142,12 +147,4 @@ export class Backlog {
     this.#shard.run(command)
     queue.hadExcess = this.#excessBytes > excessBytes
   }
-}
-
-/**
- * Whether commands of this kind go through the backlog. Only the kinds that read or write a
- * client's key do. Lists limit their own work.
- */
-function takesTurns(kind: number): boolean {
-  return kind < FrameKind.keepHint
 }

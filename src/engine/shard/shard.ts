@@ -10,9 +10,11 @@
  * to readers once it is as durable as requested. A **slot lock** makes other requests wait while a
  * script works on a group of keys (model/versions/strong/slot-locks.ts).
  */
+
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { FrameKind, frameIdAt, frameKindAt, isKeyKind } from '../frames/frame.ts'
+import { FrameKind, frameIdAt, frameKindAt } from '../frames/frame.ts'
+import { FrameTrait, hasTrait } from '../frames/frame-traits.ts'
 import { KeyRecord } from '../frames/key-record.ts'
 import { ResponseFlag } from '../frames/response-frame.ts'
 import { messageInFrame } from '../notifications/notification-messages.ts'
@@ -268,7 +270,7 @@ export class Shard {
 
   #dispatch(thread: number, u8: Uint8Array, i32: Int32Array, start: number): void {
     const kind = frameKindAt(u8, start)
-    if (isKeyKind(kind)) return this.#applyRequest(thread, u8, i32, start)
+    if (hasTrait(kind, FrameTrait.forKey)) return this.#applyRequest(thread, u8, i32, start)
     // An `attest` command reads the clock itself, and reports that it covers all dots assigned
     // before that time. So the next write must not use the earlier time that is cached for the
     // burst.

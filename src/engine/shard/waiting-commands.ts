@@ -8,8 +8,10 @@
  * with the same hash wait behind it. This keeps commands on one key in order. A key is also cold
  * while a load writes it into a table (engine/storage/partitions/bulk-ingest.ts).
  */
+
 import { pad4 } from '../../base/bytes.ts'
-import { frameKindAt, isKeyKind } from '../frames/frame.ts'
+import { frameKindAt } from '../frames/frame.ts'
+import { FrameTrait, hasTrait } from '../frames/frame-traits.ts'
 import { keyHashAt } from '../frames/request-frame.ts'
 import type { ShardStore } from '../storage/store.ts'
 import { type LoadedBlock, noBlocks } from '../storage/tables/reads/loaded-blocks.ts'
@@ -102,7 +104,7 @@ export class WaitingCommands {
 
   /** Queues a new command if it must wait behind others. Returns true if it was queued. */
   takes(thread: number, u8: Uint8Array, i32: Int32Array, start: number): boolean {
-    if (this.#cold.size > 0 && isKeyKind(frameKindAt(u8, start))) {
+    if (this.#cold.size > 0 && hasTrait(frameKindAt(u8, start), FrameTrait.forKey)) {
       const cold = this.#cold.get(keyHashAt(i32, start))
       if (cold !== undefined && cold !== this.#resuming) {
         this.#join(cold, copyOfFrame(thread, u8, start, this.frameBytes))
