@@ -81,7 +81,7 @@ export const bugs: readonly Bug[] = [
     patch: {
       file: 'src/cli/backup/retention-policy.ts',
       find: 'return going',
-      replace: 'return going.reverse()',
+      replace: 'return going.toReversed()',
     },
     test: inDirectory('A kill at any point leaves no increment without its full backup'),
   },
