@@ -1,7 +1,6 @@
 /**
- * The tables of one shard, managed by its thread. This class starts flushes and compactions, writes
- * their results to the catalog, and publishes the catalog's content as the view that readers see.
- * It has no thread: jobs and commits call back.
+ * The tables of one shard, managed by its thread. This class runs the jobs that write tables, and
+ * committed-tables.ts commits their results. It has no thread: jobs and commits call back.
  *
  *   flush:       job writes a table -> load its meta
  *                -> commit entries, stats and the log's flushed end -> publish
@@ -9,13 +8,6 @@
  *                table (growing-tables.ts)
  *   compaction:  job writes tables -> load their metas -> commit entries and stats -> publish
  *                -> remove old tables
- *
- * This order makes a crash safe at any point. Every table in the catalog is complete and durable.
- * The next start removes files that the catalog does not name. Commits run one at a time, each on
- * the entries that the previous one left.
- *
- * A table is removed in steps. First no entry of the shard names it. Then no reader can still use
- * it (table-view.ts). Then its file is removed, unless another shard has an entry of it.
  */
 
 import { assert } from '../../../base/assert.ts'
@@ -23,13 +15,11 @@ import { SunwiseError } from '../../../base/errors.ts'
 import type { HashSeed } from '../../../base/hashing/key-hash.ts'
 import { countOf, newCounter } from '../../../base/memory/shared-counter.ts'
 import { hintBucketId, Limits } from '../../../config.ts'
-import type { CatalogEdit, Crc32, Disk, Done, Jobs } from '../../../env.ts'
-import type { LogActors } from '../log/log-actors.ts'
+import type { Done, Jobs } from '../../../env.ts'
 import type { ReplicatedPartitions } from '../log/partition-dot-sets.ts'
-import type { ShardMemory } from '../shard-memory.ts'
 import { Scrubber } from './checks/scrubber.ts'
+import { CommittedTables, type CommittedTablesOptions, type TableOwner } from './committed-tables.ts'
 import type { CompactionInput, CompactionOutput } from './compaction/compaction.ts'
-import { debt } from './compaction/compaction-debt.ts'
 import type { Compaction } from './compaction/compaction-policy.ts'
 import { CompactionScheduler, type CompactionSettings, type DiskState } from './compaction/compaction-scheduler.ts'
 import { deadBytesAfter, deadBytesOfFlush } from './compaction/dead-bytes.ts'
@@ -39,7 +29,7 @@ import { type RewrittenPartitions, TableRewrites } from './compaction/table-rewr
 import type { FlushInput, FlushOutput } from './flush.ts'
 import { type BlockCodec, tableIdOf, tableIdText } from './format/sstable.ts'
 import type { WrittenTable } from './format/sstable-writer.ts'
-import { filesOf, journalBytesOf, journalPathOf } from './format/table-journal.ts'
+import { journalBytesOf } from './format/table-journal.ts'
 import { GrowingTables } from './growing-tables.ts'
 import type { IngestInput, IngestOutput, Received } from './ingest.ts'
 import { partitionsOf } from './partition-range.ts'
@@ -47,32 +37,18 @@ import type { ReadPolicy } from './reads/inline-read-policy.ts'
 import { LeafReads } from './reads/leaf-reads.ts'
 import { TableFinder } from './reads/table-finder.ts'
 import { indicesOf, TableReads } from './reads/table-reads.ts'
-import { flushReader, type OpenTable, TableView } from './reads/table-view.ts'
-import { type CatalogTables, flushedEdit } from './table-catalog.ts'
-import { TableFiles, type TableFilesOptions } from './table-files.ts'
-import { type Damage, damageEdit, TableHealth } from './table-health.ts'
-import { type ManifestEntry, rowEdits, type TableEdit, type TableManifest } from './table-manifest.ts'
-import { liveIndex } from './table-memory.ts'
-import { encodeStats, statsKey, type TableStats } from './table-stats.ts'
+import { flushReader } from './reads/table-view.ts'
+import { flushedEdit } from './table-catalog.ts'
+import { type Damage, damageEdit } from './table-health.ts'
+import type { ManifestEntry } from './table-manifest.ts'
+import type { TableStats } from './table-stats.ts'
 
-export type TablesOptions = CatalogTables &
-  TableFilesOptions &
+export type TablesOptions = CommittedTablesOptions &
   CompactionSettings & {
     readonly jobs: Jobs
     readonly codec: BlockCodec | undefined
     /** Whether compacted tables are compressed. */
     readonly compresses: boolean
-    /** Rate at which idle shards check tables for damage. 0 disables these checks. */
-    readonly scrubBytesPerSecond: number
-    /**
-     * Commits entries of this shard. `unnamed` lists the tables that it no longer names. `done`
-     * receives those that no shard names any more; the commit has deleted their stats.
-     */
-    readonly commit: (
-      edits: readonly CatalogEdit[],
-      unnamed: readonly string[],
-      done: (error: SunwiseError | undefined, orphans: readonly string[]) => void,
-    ) => void
     /** Number of the shard thread in the table of readers. */
     readonly reader: number
     /** Decides when the shard thread may block on table reads. */
@@ -80,22 +56,16 @@ export type TablesOptions = CatalogTables &
   }
 
 /** The part of the store that its tables use. */
-export type TabledStore = DeletionsSource & {
-  readonly options: {
-    readonly disk: Disk
-    readonly memory: ShardMemory
-    readonly crc32: Crc32
-    readonly shard: number
-    readonly hashSeed: HashSeed
+export type TabledStore = DeletionsSource &
+  TableOwner & {
+    readonly options: { readonly hashSeed: HashSeed }
+    readonly partitions: RewrittenPartitions & {
+      replicated(firstPartition?: number, endPartition?: number): ReplicatedPartitions
+      stableMsOf(partition: number): number | undefined
+    }
+    readonly hasFlushedRecords: boolean
+    whenSynced(done: Done): void
   }
-  readonly actors: LogActors
-  readonly partitions: RewrittenPartitions & {
-    replicated(firstPartition?: number, endPartition?: number): ReplicatedPartitions
-    stableMsOf(partition: number): number | undefined
-  }
-  readonly hasFlushedRecords: boolean
-  whenSynced(done: Done): void
-}
 
 /** The output of a flush job that is not in the catalog yet. */
 export type PreparedFlush = {
@@ -113,96 +83,54 @@ const bitsPerKeyLast = 12
 /** A compaction starts a new table at about this size. */
 const tableBytesWanted = 32 * 1024 * 1024
 
-export class Tables {
+export class Tables extends CommittedTables {
   readonly #options: TablesOptions
   readonly #store: TabledStore
-  readonly #shard: number
-
-  // The content of the catalog, as of the last commit. Maps are keyed by table id.
-  #manifest: TableManifest
-  readonly #open = new Map<string, OpenTable>()
-  readonly #stats = new Map<string, TableStats>()
-  /** Tables hold the content of log segments up to this sequence. Recovery does not need those segments. */
-  flushedThrough: number
 
   // The parts that read tables.
-  readonly view: TableView
   readonly finder: TableFinder
   readonly reads: TableReads
   readonly leafReads: LeafReads
 
   // The parts that maintain them.
-  readonly files: TableFiles
   readonly deletions: MemoryDeletions
   readonly scrubber: Scrubber
   readonly growing: GrowingTables
-  readonly health: TableHealth
   readonly schedule: CompactionScheduler
   readonly rewrites: TableRewrites
 
-  /** Manifest changes that wait for the current one. */
-  readonly #commits: (() => void)[] = []
-  /**
-   * Whether a manifest change is in progress. The store must not close until it has ended, or it
-   * would not know what the catalog holds.
-   */
-  isCommitting = false
   /** While true, no compaction starts, because it might take the entries that are being removed. */
   #isRemovingEntries = false
   #isClosed = false
   /** The monotonic time of the last tick. The backoff after a failed job counts from it. */
   #tickedMs = 0
-  #debt = 0
   #displacedBefore = 0
-  /** Tables whose files are removed once no reader uses them. */
-  readonly #orphans = new Set<string>()
-
-  /**
-   * Estimated memory for filters and indexes after compactions have dropped all dead records, in
-   * total and per record.
-   */
-  indexBytes = 0
-  indexBytesOfRecord = 0
-
   flushes = 0
   compactions = 0
   bytesFlushed = 0
   readonly #bytesCompacted = newCounter()
-  /** Changes whenever the tables change. Sources from `reads` are valid until then. */
-  version = 0
   /** How often the known damage has changed. */
   damageVersion = 0
   /** Partitions whose damaged blocks the running compaction leaves out. */
   salvaging: readonly number[] = []
 
   constructor(options: TablesOptions, store: TabledStore) {
+    super(options, store)
     this.#options = options
     this.#store = store
-    this.#manifest = options.manifest
-    this.flushedThrough = options.flushedThrough
-    for (const [tableId, stats] of options.stats) this.#stats.set(tableId, stats)
-    const { codec, reader, readPolicy, damaged, scrubBytesPerSecond, random } = options
-    const { disk, memory, crc32, shard } = store.options
+    const { codec, reader, readPolicy } = options
+    const { disk, memory, crc32 } = store.options
     const { actors, partitions } = store
     const deletions = new MemoryDeletions(store)
-    this.#shard = shard
     this.deletions = deletions
-    this.files = new TableFiles(options, disk)
-    this.health = new TableHealth(damaged, scrubBytesPerSecond, random)
     const control = new Int32Array(memory.control)
     const stableMsOf = (partition: number): number | undefined => partitions.stableMsOf(partition)
     this.schedule = new CompactionScheduler({ ...options, control, deletions, stableMsOf })
-    this.view = new TableView({
-      disk,
-      memory: memory.tables,
-      crc32,
-      actorIndex: (low, high) => actors.indexOf(low, high),
-    })
     this.finder = new TableFinder({ disk, memory: memory.tables, crc32, codec, reader, readPolicy })
     const tables = {
-      manifest: () => this.#manifest,
-      open: this.#open,
-      stats: this.#stats,
+      manifest: () => this.manifest,
+      open: this.opened,
+      stats: this.stats,
       view: this.view,
       health: this.health,
     }
@@ -226,8 +154,8 @@ export class Tables {
       bitsPerKey: bitsPerKeyLast,
       pathOf: (tableId) => this.files.pathOf(tableId),
       isClosed: () => this.#isClosed,
-      exclusively: (change) => this.#exclusively(change),
-      change: (edit, done) => this.#commitEdit(edit, [], done),
+      exclusively: (change) => this.exclusively(change),
+      change: (edit, done) => this.commitEdit(edit, [], done),
     })
     this.scrubber = new Scrubber({
       ...tables,
@@ -243,50 +171,9 @@ export class Tables {
     return this.view.bytesUsed + this.view.cacheBytes
   }
 
-  get tableCount(): number {
-    return this.#open.size
-  }
-
-  /** Records in all table files, also tombstones and those that wait for a compaction to drop them. */
-  get storedRecords(): number {
-    return this.snapshot.stats.reduce((sum, { records }) => sum + records, 0)
-  }
-
-  get fileBytes(): number {
-    let bytes = 0
-    for (const tableId of this.#open.keys()) bytes += this.#stats.get(tableId)!.fileBytes
-    return bytes
-  }
-
-  /** Maximum number of tables that a lookup of one key may visit. */
-  get runs(): number {
-    return this.#manifest.runs
-  }
-
   /** Bytes that compactions have written, including those that are running. */
   get bytesCompacted(): number {
     return countOf(this.#bytesCompacted)
-  }
-
-  /** How far compaction is behind. 0: it keeps up. 1: writers must wait. */
-  get debt(): number {
-    return this.#debt
-  }
-
-  /** Returns the stack of a partition, newest first. */
-  stackOf(partition: number): readonly ManifestEntry[] {
-    return this.#manifest.stackOf(partition)
-  }
-
-  /** This shard's entries and stats in the catalog, as of the last finished commit. */
-  get snapshot(): { entries: readonly ManifestEntry[]; stats: readonly TableStats[]; flushedThrough: number } {
-    const stats = [...this.#manifest.tableIds()].map((tableId) => this.#stats.get(tableId)!)
-    return { entries: this.#manifest.entries, stats, flushedThrough: this.flushedThrough }
-  }
-
-  /** Whether a table of this partition could not be opened, or has lasting read errors. */
-  hasUnreadable(partition: number): boolean {
-    return this.#manifest.stackOf(partition).some(({ tableId }) => this.health.isWholly(tableId))
   }
 
   /**
@@ -299,52 +186,7 @@ export class Tables {
     const isWanted = this.view.cacheBytes === 0 || displaced - this.#displacedBefore > displacedMin
     this.#displacedBefore = displaced
     const growth = this.view.cacheGrowthBytes
-    if (this.#open.size > 0 && isWanted && growth > 0 && growth <= spareBytes) this.view.growCaches()
-  }
-
-  // Open and close.
-
-  /**
-   * Opens all tables that the catalog names. Marks a table that cannot be read as damaged.
-   *
-   * @throws STORE_FULL, OVERLOADED; no table is open then
-   */
-  open(): void {
-    try {
-      for (const tableId of this.#manifest.tableIds()) this.#openOrMarkUnreadable(tableId)
-    } catch (error) {
-      this.view.closeAll(this.#open.values())
-      this.#open.clear()
-      throw error
-    }
-    this.#debt = debt(this.#manifest, this.#stats)
-    this.#publish()
-  }
-
-  /** Opens a table at the start, or marks it as unreadable. Retries once after a disk error, which may be transient. */
-  #openOrMarkUnreadable(idText: string, { mayRetry = true } = {}): void {
-    try {
-      this.#open.set(idText, this.#openTable(this.#stats.get(idText)!))
-    } catch (error) {
-      if (!(error instanceof SunwiseError) || (error.code !== 'TABLE_CORRUPT' && error.code !== 'DISK_FAILED'))
-        throw error
-      if (error.code === 'DISK_FAILED' && mayRetry) return this.#openOrMarkUnreadable(idText, { mayRetry: false })
-      const tableId = tableIdOf(idText)!
-      this.#open.set(idText, this.view.openUnreadable(tableId, this.files.pathOf(idText)))
-      this.health.unreadable(idText, error.message)
-      this.#options.report(error)
-    }
-  }
-
-  #openTable(stats: TableStats): OpenTable {
-    const idText = stats.tableId
-    const tableId = tableIdOf(idText)
-    assert(tableId !== undefined, 'A row must have a valid table id')
-    const path = this.files.pathOf(idText)
-    if (!stats.isGrowing) return this.view.open(tableId, path)
-    const meta = this.#open.get(idText)?.meta
-    const before = meta && { meta, journalBytes: journalBytesOf(this.#stats.get(idText)!) }
-    return this.view.openGrowing({ path, tableId, journalBytes: journalBytesOf(stats) }, before)
+    if (this.opened.size > 0 && isWanted && growth > 0 && growth <= spareBytes) this.view.growCaches()
   }
 
   /** Stops all changes. The results of running jobs are ignored. No manifest change may be in progress. */
@@ -353,11 +195,17 @@ export class Tables {
     this.#isClosed = true
   }
 
-  /** Closes all files. Call `freeze` first. */
-  close(): void {
+  override close(): void {
     assert(this.#isClosed, 'The tables must be frozen before they are closed')
-    this.view.closeAll(this.#open.values())
-    this.#open.clear()
+    super.close()
+  }
+
+  protected onChanged(): void {
+    this.schedule.changed()
+  }
+
+  protected onRemoved(tableId: string): void {
+    this.growing.abandon(tableId)
   }
 
   // Flush and ingest.
@@ -376,12 +224,12 @@ export class Tables {
       path,
       directory,
       tableId,
-      firstPartition: this.#manifest.firstPartition,
-      endPartition: this.#manifest.endPartition,
+      firstPartition: this.manifest.firstPartition,
+      endPartition: this.manifest.endPartition,
       bitsPerKey: bitsPerKeyYoung,
       actors: actors.ids(),
       buckets: buckets(),
-      dropsTombstones: this.#manifest.entries.length === 0,
+      dropsTombstones: this.manifest.entries.length === 0,
       replicated: partitions.replicated(),
     }
     jobs.run('flush', input, (error, output) => {
@@ -437,7 +285,7 @@ export class Tables {
    */
   commitFlush(prepared: PreparedFlush, through: number, nowMs: number, done: Done): void {
     this.schedule.flushBegan(nowMs)
-    this.#exclusively((release) => {
+    this.exclusively((release) => {
       const { tableId, table, deadShare } = prepared
       const finish = (error: SunwiseError | undefined): void => {
         if (error === undefined) {
@@ -451,14 +299,14 @@ export class Tables {
       }
       if (table?.isGrowing) return this.growing.commit(tableId, table, finish)
       const add = table === undefined ? [] : [this.#entryOfFlush(tableId, table, deadShare)]
-      this.#commitEdit({ remove: [], add }, [flushedEdit(this.#shard, through)], finish)
+      this.commitEdit({ remove: [], add }, [flushedEdit(this.shard, through)], finish)
     })
   }
 
   #entryOfFlush(tableId: string, table: WrittenTable, deadShare: number): { entry: ManifestEntry; stats: TableStats } {
     const { firstPartition, endPartition } = table
-    const entry = { tableId, sequence: sequenceOfFlush(this.#manifest), level: 0, firstPartition, endPartition }
-    const deadBytes = deadBytesOfFlush(table, deadShare, this.#stats)
+    const entry = { tableId, sequence: sequenceOfFlush(this.manifest), level: 0, firstPartition, endPartition }
+    const deadBytes = deadBytesOfFlush(table, deadShare, this.stats)
     return { entry, stats: { ...table, tableId, retainedTombstones: 0, deadBytes } }
   }
 
@@ -467,20 +315,16 @@ export class Tables {
   /** Removes old tables, checks for damage and starts compactions, in small slices. Call it every 20 to 100 ms. */
   tick(monotonicMs: number, epochMs: number, removalMs: number, diskState: DiskState): void {
     this.#tickedMs = monotonicMs
-    this.view.reclaim((table) => this.#removeIfOrphan(table))
+    this.reclaim()
     this.scrubber.tick(monotonicMs)
-    this.growing.tick(monotonicMs, this.#debt)
+    this.growing.tick(monotonicMs, this.debt)
     const mayCompact = this.schedule.update(monotonicMs, diskState)
     if (this.health.hasSuspects || !mayCompact || this.#isRemovingEntries) return
     // Wait until the flushed records have left the index. Otherwise a compaction would find a
     // flushed tombstone in memory and drop its copy from the table. The sweep would then remove the
     // tombstone from memory too, and the delete would be lost.
     if (this.schedule.readsMemory && this.#store.hasFlushedRecords) return
-    const rewrite = this.rewrites.next(
-      monotonicMs,
-      diskState.isLowOnSpace ? diskState.freeBytes : undefined,
-      this.#debt,
-    )
+    const rewrite = this.rewrites.next(monotonicMs, diskState.isLowOnSpace ? diskState.freeBytes : undefined, this.debt)
     if (rewrite !== undefined) {
       if (!this.growing.release(rewrite)) return
       // This compaction covers all tables of its partitions, so compactions in progress must end
@@ -491,8 +335,8 @@ export class Tables {
       else if (!this.isCommitting) this.#removeEntries(removable, rewrite)
       return
     }
-    const reservedRanges = [...this.health.damagedRanges(this.#manifest), ...this.growing.busyRanges]
-    const candidates = { manifest: this.#manifest, stats: this.#stats, reservedRanges, debt: this.#debt }
+    const reservedRanges = [...this.health.damagedRanges(this.manifest), ...this.growing.busyRanges]
+    const candidates = { manifest: this.manifest, stats: this.stats, reservedRanges, debt: this.debt }
     const picked = this.schedule.pick(candidates, monotonicMs, removalMs, diskState)
     if (picked !== undefined) this.#compact(picked, epochMs, removalMs)
   }
@@ -500,11 +344,11 @@ export class Tables {
   /** Removes the entries of dropped partitions in one commit. A failure counts as one of `drop`. */
   #removeEntries(partitions: readonly number[], drop: Compaction): void {
     const remove = partitions.flatMap((each) =>
-      this.#manifest.stackOf(each).map(({ tableId }) => ({ tableId, firstPartition: each, endPartition: each + 1 })),
+      this.manifest.stackOf(each).map(({ tableId }) => ({ tableId, firstPartition: each, endPartition: each + 1 })),
     )
     this.#isRemovingEntries = true
-    this.#exclusively((release) =>
-      this.#commitEdit({ remove, add: [] }, [], (failure) => {
+    this.exclusively((release) =>
+      this.commitEdit({ remove, add: [] }, [], (failure) => {
         this.#isRemovingEntries = false
         release()
         if (failure !== undefined) return this.#compactionFailed(drop, failure)
@@ -549,7 +393,7 @@ export class Tables {
       isDrop || isSalvage ? partitionsOf(compaction).filter((each) => isDrop || partitions.salvageable.has(each)) : []
     return {
       runs: compaction.inputs.flatMap(({ tableId: idText, firstPartition, endPartition }) => {
-        const table = this.#open.get(idText)!
+        const table = this.opened.get(idText)!
         const { tableId, actors: own, file } = table
         if (isDrop && this.health.isWholly(idText)) return []
         if (file === undefined) {
@@ -561,7 +405,7 @@ export class Tables {
           tableId,
           firstPartition,
           endPartition,
-          journalBytes: journalBytesOf(this.#stats.get(idText)!),
+          journalBytes: journalBytesOf(this.stats.get(idText)!),
           actorIndices: indicesOf(own, actors),
           opened: this.health.isWholly(idText)
             ? { handle: file.handle, meta: table.meta.slice(), probePath: this.files.newTable().path }
@@ -589,10 +433,10 @@ export class Tables {
   /** Replaces the inputs of a compaction with the tables that its job has written. */
   #commitCompaction(compaction: Compaction, input: CompactionInput, { tables }: CompactionOutput): void {
     const removesDamage = compaction.reason === 'drop' || compaction.reason === 'salvage'
-    this.#exclusively((release) => {
+    this.exclusively((release) => {
       const { inputs, outputSequence: sequence, outputLevel: level, isLast } = compaction
       const sizes = tables.map(({ fileBytes }) => fileBytes)
-      const deadBytes = deadBytesAfter(compaction, this.#stats, sizes)
+      const deadBytes = deadBytesAfter(compaction, this.stats, sizes)
       const purgeTimes = this.schedule.purgeTimesAfter(compaction, tables)
       const add = tables.map((table, index) => {
         const tableId = tableIdText(input.outputs[index]!.tableId)
@@ -602,8 +446,8 @@ export class Tables {
         return { entry: { tableId, sequence, level, firstPartition, endPartition }, stats }
       })
       const narrowed = removesDamage ? this.rewrites.leftBehind(compaction) : []
-      const edits = narrowed.map(({ tableId, left }) => damageEdit(this.#shard, tableId, left))
-      this.#commitEdit({ remove: inputs, add }, edits, (failure) => {
+      const edits = narrowed.map(({ tableId, left }) => damageEdit(this.shard, tableId, left))
+      this.commitEdit({ remove: inputs, add }, edits, (failure) => {
         if (failure === undefined) for (const { tableId, left } of narrowed) this.health.narrow(tableId, left)
         release()
         if (failure !== undefined) return this.#compactionFailed(compaction, failure)
@@ -642,111 +486,6 @@ export class Tables {
     this.#options.report(error)
   }
 
-  // Commit a change of entries, and publish it.
-
-  /** Runs manifest changes one at a time. */
-  #exclusively(change: (release: () => void) => void): void {
-    const start = (): void => {
-      this.isCommitting = true
-      change(() => {
-        this.isCommitting = false
-        this.#commits.shift()?.()
-      })
-    }
-    if (this.isCommitting) this.#commits.push(start)
-    else start()
-  }
-
-  /** Opens the added tables, commits the edit, and publishes it to readers. Undoes everything on an error. */
-  #commitEdit(edit: TableEdit, others: readonly CatalogEdit[], done: Done): void {
-    const before = this.#manifest
-    const after = before.apply(edit)
-    const added = edit.add.map(({ stats }) => stats)
-    const opened: OpenTable[] = []
-    const removeNewFiles = (): void => {
-      for (const stats of added.filter(({ tableId }) => !this.#open.has(tableId))) {
-        for (const { path } of filesOf(this.files.pathOf(stats.tableId), stats)) this.files.remove(path)
-      }
-    }
-    try {
-      for (const stats of added) opened.push(this.#openTable(stats))
-    } catch (error) {
-      for (const table of opened) this.view.leave(table)
-      removeNewFiles()
-      return done(error as SunwiseError)
-    }
-    const named = after.tableIds()
-    const unnamed = [...before.tableIds()].filter((tableId) => !named.has(tableId))
-    const edits: CatalogEdit[] = [
-      ...rowEdits(this.#shard, before, after),
-      ...added.map((stats): CatalogEdit => ({ op: 'put', key: statsKey(stats.tableId), value: encodeStats(stats) })),
-      ...others,
-    ]
-    this.#options.commit(edits, unnamed, (error, orphans) => {
-      if (error !== undefined) {
-        for (const table of opened) this.view.leave(table)
-        // After any other error the catalog may or may not have the entries. Keep the files: the
-        // next start decides.
-        if (error.code === 'DISK_FULL' || error.code === 'OVERLOADED') removeNewFiles()
-        return done(error)
-      }
-      // A growing table replaces its own earlier state.
-      const replaced = added.flatMap(({ tableId }) => this.#open.get(tableId) ?? [])
-      const ordinary = added.flatMap(({ tableId, isGrowing }) => (isGrowing ? [] : tableId))
-      const withJournal = [...orphans, ...ordinary].filter((tableId) => this.#stats.get(tableId)?.isGrowing)
-      for (const [index, stats] of added.entries()) {
-        this.#stats.set(stats.tableId, stats)
-        this.#open.set(stats.tableId, opened[index]!)
-      }
-      this.#manifest = after
-      // Both steps visit all tables, which would take longer than writing a piece of a growing table.
-      if (after !== before || ordinary.length > 0) {
-        this.schedule.changed()
-        this.#debt = debt(after, this.#stats)
-      }
-      for (const tableId of orphans) this.#orphans.add(tableId)
-      this.#publish()
-      for (const table of replaced) this.view.leave(table)
-      // Several pieces may be committed between two ticks, and each has a copy of the whole meta.
-      if (replaced.length > 0) this.view.reclaim((table) => this.#removeIfOrphan(table))
-      for (const tableId of withJournal) this.files.remove(journalPathOf(this.files.pathOf(tableId)))
-      for (const tableId of unnamed) {
-        this.growing.abandon(tableId)
-        this.health.forget(tableId)
-        this.#forget(tableId)
-      }
-      done(undefined)
-    })
-  }
-
-  #publish(): void {
-    this.version++
-    const { bytes, bytesOfRecord } = liveIndex(this.snapshot.stats)
-    this.indexBytes = bytes
-    this.indexBytesOfRecord = bytesOfRecord
-    const open = (entry: ManifestEntry): OpenTable => this.#open.get(entry.tableId)!
-    const { firstPartition, endPartition } = this.#manifest
-    this.view.publish(
-      (partition) =>
-        partition < firstPartition || partition >= endPartition ? [] : this.#manifest.stackOf(partition).map(open),
-      this.#open.size,
-    )
-  }
-
-  /** Forgets a table. Its file is closed once no thread reads it. */
-  #forget(tableId: string): void {
-    const table = this.#open.get(tableId)
-    this.#open.delete(tableId)
-    this.#stats.delete(tableId)
-    if (table !== undefined) this.view.leave(table)
-  }
-
-  /** Removes the file of a table that the last reader has left, unless a shard still names it. */
-  #removeIfOrphan(table: OpenTable): void {
-    const idText = tableIdText(table.tableId)
-    if (this.#orphans.delete(idText)) this.files.remove(this.files.pathOf(idText))
-  }
-
   // Record damage.
 
   /** Records the damage of a table in the catalog and reports it. Empty `damage` clears the record. */
@@ -755,9 +494,9 @@ export class Tables {
     this.damageVersion++
     if (damage.length > 0) this.#reportDamage(idText, damage)
     if (this.health.isWholly(idText)) this.#store.partitions.recordUnreadable()
-    this.#exclusively((release) => {
+    this.exclusively((release) => {
       // The table may have been removed or salvaged while another manifest change was in progress.
-      const edits = this.#open.has(idText) ? [damageEdit(this.#shard, idText, this.health.damageOf(idText))] : []
+      const edits = this.opened.has(idText) ? [damageEdit(this.shard, idText, this.health.damageOf(idText))] : []
       this.#options.commit(edits, [], (error) => {
         release()
         if (error !== undefined) this.#options.report(error)
