@@ -15,7 +15,7 @@ screenTest('only the button beside a newer value replaces it, and only that one'
   await open('/')
   for (const bucket of ['strong', 'last-write']) {
     const path = `/v1/kv/${bucket}/newer:${screen}`
-    await node.json('PUT', path, 'first')
+    await node.json('PUT', `${path}?ttl=1h`, 'first')
     await page.goto(`${node.origin}/#/keys?bucket=${bucket}&key=newer:${screen}`)
     await shown(page).getByText('first').waitFor()
     await button(page, 'Edit').click()
@@ -34,6 +34,7 @@ screenTest('only the button beside a newer value replaces it, and only that one'
     assert.equal(await textAt(node, path), 'third')
     await button(page, 'Overwrite the newer value').click()
     await shown(page).getByText('mine').waitFor()
+    await page.getByText('never', { exact: true }).waitFor()
 
     await button(page, 'Delete').click()
     await node.json('PUT', path, 'unseen')

@@ -68,7 +68,7 @@ screenTest('the forms of Members show errors beside their fields, and newer sett
 
   await button(page, 'Heal after: 10m').click()
   await dialog.getByLabel('Heal after').fill('600')
-  await untilInView(dialog.getByText('600s for seconds'))
+  await untilInView(dialog.getByText('a duration with a unit from 10s'))
   await dialog.getByLabel('Heal after').fill('1h')
   await node.json('POST', '/v1/cluster/heal-after', { healAfterMs: 0 })
   await page.keyboard.press('Enter')

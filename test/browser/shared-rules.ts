@@ -55,12 +55,14 @@ screenTest('nothing that was typed vanishes unasked', async ({ page, open, node,
   for (const leave of [
     () => page.getByRole('link', { name: 'Buckets' }).click(),
     () => page.evaluate('history.back()'),
+    () => page.getByRole('combobox', { name: 'Bucket' }).selectOption('strong'),
     () => button(page, 'Cancel').click(),
     () => button(page, 'Log out').click(),
   ]) {
     await leave()
     await answer(page, 'Keep editing')
     await assertValue(editor, 'typed')
+    await assertValue(page.getByRole('combobox', { name: 'Bucket' }), 'default')
     assert.equal(page.url(), href)
   }
   const asked = page.waitForEvent('dialog')

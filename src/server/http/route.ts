@@ -72,6 +72,12 @@ export function respondWith(request: HttpRequest, document: unknown): void {
   request.respondJson(200, [], JSON.stringify(document))
 }
 
+/** Repeats the `etag` of a document in the header, where it is for a key. */
+export function respondTagged(request: HttpRequest, document: object, status = 200, headers: string[] = []): void {
+  const tag = 'etag' in document ? ['ETag', `"${document.etag}"`] : []
+  request.respondJson(status, [...headers, ...tag], JSON.stringify(document))
+}
+
 /** Returns a callback that passes a result to `respond`, and responds to all errors itself. */
 export function responding<Result>(
   request: HttpRequest,

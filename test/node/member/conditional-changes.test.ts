@@ -27,7 +27,7 @@ class Fixture extends MemberFixture {
     const all = { ...loginOf('root'), ...(body && { 'content-type': 'application/json' }), ...headers }
     const { port } = this.server(node).address
     const response = await requestAt(port, false, method!, `/v1/${path}`, body && JSON.stringify(body), all)
-    return { ...JSON.parse(response.body.toString() || '{}'), status: response.status }
+    return { ...JSON.parse(response.body.toString() || '{}'), status: response.status, header: response.headers.etag }
   }
 
   async listed(node: string, kind: 'buckets' | 'users', name: string): Promise<Listed> {
@@ -56,6 +56,7 @@ test('A single node changes a bucket or a user only if the condition holds (slow
     const first = await ifSame()
     const { etag } = await fixture.send('a', 'PUT buckets/carts', first, { valueBytesMax: 10 })
     assert.deepEqual(await ifSame(), { 'if-match': `"${etag}"` })
+    assert.equal((await fixture.send('a', 'GET buckets/carts')).header, `"${etag}"`)
     await expect(412, 'PUT buckets/carts', first, { ttl: '1h' })
     await expect(412, 'DELETE buckets/carts', first)
     await expect(204, 'DELETE buckets/carts', { 'if-match': `"other", W/"${etag}"` })

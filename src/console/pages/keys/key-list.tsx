@@ -42,6 +42,8 @@ export function KeyList({ bucket, selected, changes }: Props) {
   const { prefix = '', cursor } = useRoute().params
   const page = useLoad((signal) => listKeys(bucket, prefix, cursor, signal), [prefix, cursor])
   useEffect(() => void (changes > 0 && page.reload()), [changes])
+  const lacksSelected = selected !== undefined && page.value?.keys.every(({ key }) => key !== selected)
+  useEffect(() => void (lacksSelected && page.reload()), [selected])
   const [typed, setTyped] = useState(prefix)
   useEffect(() => setTyped(prefix), [prefix])
   /** The cursor of the page before each visited one. A list cannot go backwards. The history keeps it for a reload. */

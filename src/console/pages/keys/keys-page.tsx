@@ -36,7 +36,11 @@ function KeyBrowser({ buckets }: { buckets: readonly BucketJson[] }) {
         <select
           class="bucket-choice"
           value={name}
-          onChange={({ currentTarget }) => navigate(linkTo('keys', { bucket: currentTarget.value }))}
+          onChange={({ currentTarget }) => {
+            navigate(linkTo('keys', { bucket: currentTarget.value }))
+            // The address decides, because the user may choose to keep a draft.
+            currentTarget.value = name ?? ''
+          }}
         >
           {buckets.map((each) => (
             <option key={each.name}>{each.name}</option>
@@ -55,7 +59,7 @@ function KeyBrowser({ buckets }: { buckets: readonly BucketJson[] }) {
       {bucket === undefined ? (
         <Card>
           <Empty icon="bucket" title="There is no such bucket">
-            It was deleted, or you have no role in it.
+            Its name is misspelled, it was deleted, or you have no role in it.
           </Empty>
         </Card>
       ) : (

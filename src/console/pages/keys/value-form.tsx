@@ -51,6 +51,8 @@ export function ValueForm({ target, version, base, submitLabel, toBytes, childre
   const sent = useRef<Bytes>(undefined)
   const isOwn = (other: VersionJson): boolean => other.etag !== version.etag && hasOnly(other, sent.current)
   const isBlocked = newer !== undefined && !isOwn(newer) && !keepsSiblings(target.bucket)
+  // An overwrite keeps the expiry of the value that it replaces.
+  const { expiresAtMs } = (isBlocked && newer.values[0]) || base
   const chosenTtl = (): string | undefined => {
     if (expiry === 'ttl') return ttlOf(ttl)
     if (expiry === 'never') return 'none'
@@ -73,7 +75,7 @@ export function ValueForm({ target, version, base, submitLabel, toBytes, childre
     sent.current = bytes
     try {
       on.onSaved(
-        await writeKey(target, replaced, { ...base, bytes, contentType: contentType.trim(), ttl: chosenTtl() }),
+        await writeKey(target, replaced, { bytes, expiresAtMs, contentType: contentType.trim(), ttl: chosenTtl() }),
       )
     } catch (error) {
       if (isPreconditionFailure(error)) refuse(await readKey(target))
@@ -82,7 +84,7 @@ export function ValueForm({ target, version, base, submitLabel, toBytes, childre
   }
   const kept = isNew
     ? target.bucket.ttl && `After ${target.bucket.ttl}, as the bucket says`
-    : base.expiresAtMs && formatDateTime(base.expiresAtMs)
+    : expiresAtMs && formatDateTime(expiresAtMs)
   const buttons = (
     <>
       {/* The Enter key presses the first button, so that one never overwrites. */}

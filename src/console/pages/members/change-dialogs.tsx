@@ -1,7 +1,7 @@
 /** One dialog for each command of `sunwise cluster` that changes members. */
 
 import { useEffect, useState } from 'preact/hooks'
-import { durationExpected, formatDurationMs, formatDurationOrOff, parseDurationOrOff } from '../../../base/duration.ts'
+import { formatDurationMs, formatDurationOrOff, parseDurationOrOff } from '../../../base/duration.ts'
 import { ClusterLimits, Limits } from '../../../config.ts'
 import { sendJson } from '../../api.ts'
 import { Dialog } from '../../components/dialog.tsx'
@@ -104,8 +104,8 @@ export function RemoveDialog({ member, ...props }: MemberProps) {
       ) : (
         <>
           <p>
-            {name} is down. Remove it only if it will not come back: unlike an eviction, a removal is final. Its data is
-            copied from the other replicas.
+            {name} is down. Remove it only if it will not come back: unlike an eviction, a removal is final. If nodes
+            are left that lack its data, they copy it from the other replicas.
           </p>
           <label class="check">
             <input type="checkbox" checked={force} onChange={() => setForce(!force)} />
@@ -234,7 +234,7 @@ export function HealAfterDialog(props: DialogProps) {
       <TextField
         label="Heal after"
         hint={`A duration${range}, or off.`}
-        problem={!isValid && `Enter off, or ${durationExpected(text.trim(), range)}`}
+        problem={!isValid && `Enter off, or a duration with a unit${range}, such as 10m`}
         value={text}
         autocapitalize="off"
         onText={setText}

@@ -14,7 +14,7 @@ import type { HttpContext } from '../http-context.ts'
 import { metadataConditionOf } from '../parsing/request-fields.ts'
 import { forbidden, withCaller } from '../requests/access.ts'
 import { bodySchema } from '../requests/json-body.ts'
-import { jsonResponse, type Route, responding, respondWith } from '../route.ts'
+import { jsonResponse, type Route, responding, respondTagged, respondWith } from '../route.ts'
 import { parseTtlMs } from '../schemas/query.ts'
 import { flag, integer, listOf, named, object, positiveInteger, quorum, text, whole } from '../schemas/schemas.ts'
 import { findBucket } from './key-routes.ts'
@@ -181,10 +181,10 @@ const getBucket: Route = {
   path,
   access: 'monitor',
   summary: 'Returns the properties and the estimated size of a bucket',
-  responses: { 200: jsonResponse('The bucket', bucketSchema) },
+  responses: { 200: { ...jsonResponse('The bucket', bucketSchema), headers: ['ETag'] } },
   errors: ['BUCKET_NOT_FOUND'],
   handle: (request, { params }) =>
-    respondWith(request, withSizes(request.httpContext)(findBucket(request.httpContext, params.bucket))),
+    respondTagged(request, withSizes(request.httpContext)(findBucket(request.httpContext, params.bucket))),
 }
 
 const putBucket: Route<
@@ -203,8 +203,8 @@ const putBucket: Route<
   headers: ['If-Match', 'If-None-Match'],
   body: bodySchema({ ...properties, ...ignored }),
   responses: {
-    200: jsonResponse('Changed', bucketSchema),
-    201: { ...jsonResponse('Created', bucketSchema), headers: ['Location'] },
+    200: { ...jsonResponse('Changed', bucketSchema), headers: ['ETag'] },
+    201: { ...jsonResponse('Created', bucketSchema), headers: ['Location', 'ETag'] },
   },
   errors: ['BAD_TTL', 'CONFLICT', 'PRECONDITION_FAILED', 'QUORUM_NOT_MET', 'TOO_MANY_BUCKETS'],
   handle(request, { params, body: { ttl, etag: _etag, keys: _keys, bytes: _bytes, ...others } }) {
@@ -213,7 +213,7 @@ const putBucket: Route<
     const respond = ({ created, bucket }: { readonly created: boolean; readonly bucket: ResolvedBucket }): void => {
       // A relative reference stays valid if a proxy serves the API below a path.
       const headers = created ? ['Location', `./${bucket.name}`] : []
-      request.respondJson(created ? 201 : 200, headers, JSON.stringify(withSizes(request.httpContext)(bucket)))
+      respondTagged(request, withSizes(request.httpContext)(bucket), created ? 201 : 200, headers)
     }
     const { buckets } = request.httpContext
     const condition = metadataConditionOf(request.fields)

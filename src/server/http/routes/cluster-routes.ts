@@ -19,7 +19,7 @@ import { parseEntityTags } from '../parsing/request-fields.ts'
 import { KeyDecoder } from '../parsing/target.ts'
 import { bodySchema } from '../requests/json-body.ts'
 import type { NodeHttpRequest } from '../requests/node-request.ts'
-import { jsonResponse, type Route, responding } from '../route.ts'
+import { jsonResponse, type Route, responding, respondTagged } from '../route.ts'
 import { documents } from '../schemas/cluster-schemas.ts'
 import { parametersOf } from '../schemas/query.ts'
 import { flag, type Schema } from '../schemas/schemas.ts'
@@ -35,6 +35,9 @@ function clusterOf(request: NodeHttpRequest): ClusterRequests {
   throw new SunwiseError('CONFLICT', 'This node is not part of a cluster; start it with --peer', { extra })
 }
 
+const tagging = (request: NodeHttpRequest) =>
+  responding<unknown>(request, (result) => respondTagged(request, result as object))
+
 /**
  * Declares a route that returns a document about the whole cluster. Clients need the members and
  * the ring to find replicas, so every user may read these documents. They must therefore not name a
@@ -49,7 +52,7 @@ function queryRoute(operationId: string, about: ClusterSubject, summary: string)
     summary,
     responses: { 200: jsonResponse('The current view of this node', documents[about]) },
     errors,
-    handle: (request) => clusterOf(request).query({ about }, responding(request)),
+    handle: (request) => clusterOf(request).query({ about }, tagging(request)),
   }
 }
 
@@ -159,7 +162,7 @@ function changeRoute(route: {
     ...(name !== 'init' && { headers: ['If-Match'], errors: [...errors, 'QUORUM_NOT_MET', 'PRECONDITION_FAILED'] }),
     handle(request, { body }) {
       const change = { ...changeOf(body), ...conditionOf(request) }
-      clusterOf(request).change(change, request.requester, responding(request))
+      clusterOf(request).change(change, request.requester, tagging(request))
     },
   }
 }
