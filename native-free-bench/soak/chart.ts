@@ -1,7 +1,9 @@
 /** Draws the recording of a long run as SVG: one panel per figure, over a common time axis. */
+
 import { svgDocument, text } from '../format/svg.ts'
 import { numberText } from '../format/text.ts'
 import type { NodeUsage, NodeWork } from '../systems/node-usage.ts'
+import { plannedBytesOf } from './goals.ts'
 import { type NodeSample, nodeSamplesOf, type Recording, type RunName, type Sample } from './recording.ts'
 
 /** The line has a gap where a sample has no value. */
@@ -56,9 +58,9 @@ function panelsOf({ setup, rate }: Recording): Panel[] {
     { title: 'Written by compactions in MB/s', series: perSecond('compactedBytes', 1e6) },
     { title: 'Hints, repair and moves in MB/s', series: perSecond('repairBytes', 1e6) },
     {
-      title: 'Resident memory in MB. Dashed: the formula',
+      title: 'Resident memory in MB. Dashed: the plan',
       series: held('residentBytes', 1e6),
-      reference: setup.residentBytesMax / 1e6,
+      reference: plannedBytesOf(setup) / 1e6,
     },
     {
       title: 'Disk in MB, with log and reserve. Dashed: one copy of the live records',

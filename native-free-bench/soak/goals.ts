@@ -1,4 +1,5 @@
 /** Compares the recording of a long run with the project's goals. */
+import { residentBytesMax } from '../../src/threads/memory-plan.ts'
 import { failureCount } from '../load/sustained-load.ts'
 import { nodeSamplesOf, type Recording, type Sample, type StepName, stepsOfRuns, sumOf } from './recording.ts'
 
@@ -15,6 +16,10 @@ export type Goal = {
 const replicas = 3
 
 export const isMet = ({ value, against, ratioMax }: Goal): boolean => value <= ratioMax * against
+
+/** Returns the resident memory that the sizing page plans for a member with this setup. */
+export const plannedBytesOf = ({ memoryBytes, shards }: Recording['setup']): number =>
+  residentBytesMax(memoryBytes, { shards, isMember: true })
 
 export function goalsOf(recording: Recording): Readonly<Record<string, Goal>> {
   return recording.setup.name === 'soak' ? soakGoalsOf(recording) : largeGoalsOf(recording)
@@ -79,9 +84,9 @@ export function soakGoalsOf(recording: Recording) {
       ratioMax: 1.1,
     },
     memory: {
-      what: 'Highest resident memory of a node since its start, against the formula for a single node',
+      what: 'Highest resident memory of a node since its start, against its plan',
       value: highest(nodeSamplesOf(samples).map((node) => node.residentBytesPeak)) / 1e6,
-      against: setup.residentBytesMax / 1e6,
+      against: plannedBytesOf(setup) / 1e6,
       unit: 'MB',
       ratioMax: 1,
     },

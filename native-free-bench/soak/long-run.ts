@@ -7,7 +7,6 @@ import { join } from 'node:path'
 import { createHistogram } from 'node:perf_hooks'
 import { createInterface } from 'node:readline'
 import { RepairLimits } from '../../src/config.ts'
-import { residentBytesMax } from '../../src/threads/memory-plan.ts'
 import { describeEnvironment } from '../harness/machine.ts'
 import { Dataset, mixRecordBytes, mixValueBytes } from '../load/dataset.ts'
 import { type Sender, SustainedLoad } from '../load/sustained-load.ts'
@@ -64,7 +63,7 @@ export class LongRun implements AsyncDisposable {
     const run = new LongRun(await Cluster.found(directory, { flagsOf: () => flags }), options)
     for (const index of run.cluster.nodes.keys()) run.saveLog(index)
     const memoryBytes = memoryMiB * 2 ** 20
-    const sizes = { records, shards, memoryBytes, residentBytesMax: residentBytesMax(memoryBytes) }
+    const sizes = { records, shards, memoryBytes }
     await run.recorder.begin({ type: 'setup', name, environment, startedAt: new Date().toISOString(), ...sizes })
     return run
   }

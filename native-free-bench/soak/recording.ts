@@ -34,7 +34,6 @@ export type Setup = {
   readonly records: number
   readonly shards: number
   readonly memoryBytes: number
-  readonly residentBytesMax: number
 }
 
 /** Marks the start of the load at a fixed rate. */

@@ -63,7 +63,7 @@ function linesOf(name: RunName, changes: Partial<Record<StepName, Partial<Sample
     },
     { type: 'step', step, hasFailed: step === failed, note: step === failed ? 'It took too long.' : undefined },
   ])
-  const sizes = { records: 1e6, shards: 2, memoryBytes: 2 ** 28, residentBytesMax: 5e8 }
+  const sizes = { records: 1e6, shards: 2, memoryBytes: 2 ** 28 }
   const rate: Line = { type: 'rate', records: 1e6, liveBytes: 1e9, peakPerSecond: 22, perSecond: 11 }
   const setup: Line = { type: 'setup', name, environment: 'a machine', startedAt: '', ...sizes }
   return [setup, ...steps.slice(0, 8), rate, ...steps.slice(8), { type: 'end' }]
@@ -79,7 +79,8 @@ test('Soak: each goal is missed just beyond its limit', () => {
   assert.deepEqual(missed(runOf('soak', { late: { stepP99Ms: 15 }, join: { seconds: 900 } })), [])
   assert.deepEqual(missed(runOf('soak', { late: { stepP99Ms: 16 } })), ['latency'])
   assert.deepEqual(missed(withNode({ residentBytes: 4.41e8 })), ['memoryGrowth'])
-  assert.deepEqual(missed(withNode({ residentBytesPeak: 5.01e8 })), ['memory'])
+  assert.deepEqual(missed(withNode({ residentBytesPeak: 5.66e8 })), [], 'A member has a larger plan than a single node')
+  assert.deepEqual(missed(withNode({ residentBytesPeak: 5.67e8 })), ['memory'])
   assert.deepEqual(missed(withNode({ diskBytes: 3.01e9 })), ['disk'])
   assert.deepEqual(missed(runOf('soak', { join: { seconds: 901 } })), ['join'])
   assert.deepEqual(missed(runOf('soak', {}, 'join')), ['join'])
