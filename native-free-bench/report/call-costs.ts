@@ -11,12 +11,15 @@ export function callCostTable(results: readonly CaseResult[]): string {
   const rows = Object.entries(result.sunwise.metrics).map(([metric, own]) => {
     const [, through, call] = /^(.+?): (.+)$/.exec(metric)!
     const theirs = medians!.metrics[metric]!
-    const peer = `${through === 'library' ? embedded : server}: ${numberText(theirs)}`
     const ratio = own / theirs
-    return { ratio, cells: [through!, call!, numberText(own), peer, numberText(Number(ratio.toPrecision(2)))] }
+    return {
+      ratio,
+      cells: [through!, call!, numberText(own), numberText(theirs), numberText(Number(ratio.toPrecision(2)))],
+    }
   })
-  return markdownTable(
+  const table = markdownTable(
     ['Interface', 'Call', 'Sunwise, µs', 'Peer, µs', "Times the peer's"],
     rows.sort((left, right) => right.ratio - left.ratio).map(({ cells }) => cells),
   )
+  return `The peer is ${embedded} for the library, and ${server} for the other interfaces.\n\n${table}`
 }

@@ -38,15 +38,10 @@ function speedOf({ baseline, ratio }: Comparison): string {
   return `${numberText(Number(factor.toPrecision(2)))} times ${ratio > 1 ? 'as fast' : 'slower'}`
 }
 
-function verdictOf(comparison: Comparison, other = comparison.baseline.name): string {
-  const speed = speedOf(comparison)
-  return `${speed} ${speed.endsWith('slower') ? 'than' : 'as'} ${other}`
-}
-
 const plainText = (value: number, unit: Unit): string =>
   valueText(value, unit).replace('op/s', 'per second').replace('/op', '')
 
-function figuresOf({ result: { name, sunwise }, comparison }: MeasuredRow): Figures {
+function figuresOf({ result: { name, sunwise } }: MeasuredRow): Figures {
   return {
     value: sunwise.value,
     metric(metric) {
@@ -54,7 +49,6 @@ function figuresOf({ result: { name, sunwise }, comparison }: MeasuredRow): Figu
       if (value === undefined) throw new Error(`The result of ${name} has no metric "${metric}". Measure it again`)
       return value
     },
-    verdict: (other) => verdictOf(comparison!, other),
   }
 }
 
@@ -77,7 +71,7 @@ function chartParagraphs(results: readonly CaseResult[]): string[] {
 
 /** Returns each question as a heading, with its answer and its table. */
 export function questionSections(results: readonly PublishedResult[]): string {
-  const paragraphs = questions.flatMap(({ question, rows }) => {
+  const paragraphs = questions.flatMap(({ question, settings, rows }) => {
     const measured = measuredRows(rows, results)
     if (measured.length === 0) return []
     // A row that is repeated for each baseline may have the same answer each time.
@@ -88,11 +82,12 @@ export function questionSections(results: readonly PublishedResult[]): string {
       each.comparison === undefined ? '' : spreadText(each.comparison.baseline),
       `\`${each.result.name}\``,
     ])
+    const work = settings === undefined ? 'Work' : `Work with ${settings}`
     const ownResults = measured.map(({ result }) => result)
     return [
       `## ${question}`,
-      wrapped(answer.join(' ')),
-      markdownTable(['Work', 'Sunwise', 'Compared with', 'Sunwise is', 'Spread', 'Case'], cells),
+      ...(answer.length === 0 ? [] : [wrapped(answer.join(' '))]),
+      markdownTable([work, 'Sunwise', 'Compared with', 'Sunwise is', 'Spread', 'Case'], cells),
       ...chartParagraphs(ownResults),
     ]
   })
@@ -166,6 +161,11 @@ export function setupTable(all: readonly PublishedResult[]): string {
     const setup = rounds === usualRounds ? setupOf(result) : `${setupOf(result)} Rounds: ${rounds}.`
     return [`\`${result.name}\``, setup, String(runs.indexOf(runTextOf(result)) + 1)]
   })
+  if (runs.length === 1) {
+    const setups = rows.map((cells) => cells.slice(0, 2))
+    const origin = `All cases ran at commit ${runOf(results[0]!).commit}, on ${machines[0]}`
+    return `${markdownTable(['Case', 'Setup'], setups)}\n\n${wrapped(origin)}`
+  }
   return [
     markdownTable(['Case', 'Setup', 'Run'], rows),
     wrapped(runs.map((run, index) => `Run ${index + 1}: ${run}`).join(' ')),

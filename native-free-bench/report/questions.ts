@@ -1,8 +1,8 @@
 /**
  * The rows of docs/reference/benchmarks.md, grouped by the question that they answer.
  *
- * A sentence takes every figure and every verdict from `Figures`, so that it stays true after a new
- * run.
+ * A sentence says only what its row does not. It takes every figure from `Figures`, so that it stays
+ * true after a new run.
  */
 import { scannedKeys } from '../cases/ycsb.ts'
 import { numberText } from '../format/text.ts'
@@ -15,8 +15,6 @@ export type Figures = {
   /** Sunwise's result, in the unit of the case. */
   readonly value: number
   metric(name: string): number
-  /** Compares with the baseline, as in "2 times as fast as lmdb". `other` replaces the baseline's name. */
-  verdict(other?: string): string
 }
 
 export type Row = {
@@ -34,6 +32,8 @@ export type Row = {
 
 export type Question = {
   readonly question: string
+  /** The settings that the rows share, where they are not the defaults. */
+  readonly settings?: string
   readonly rows: readonly Row[]
 }
 
@@ -54,7 +54,6 @@ export const questions: readonly Question[] = [
         caseName: 'everyday-get',
         work: '`await get` in the process',
         against: /lmdb/,
-        answer: ({ verdict }) => `In your process, \`await get\` is ${verdict()}.`,
       },
       { caseName: 'everyday-put', work: 'synced write in the process, 64 writers', against: /lmdb|RocksDB/ },
       { caseName: 'everyday-http', work: 'read over HTTP', against: /fastify/ },
@@ -65,68 +64,52 @@ export const questions: readonly Question[] = [
         caseName: 'everyday-mix',
         work: 'ten reads to one write of 1 KB, three nodes',
         against: /etcd/,
-        answer: ({ verdict }) => `Once they are warm, three nodes are ${verdict()}.`,
       },
     ],
   },
   {
     question: 'How fast is it in my process?',
+    settings: 'one shard',
     rows: [
       {
         caseName: 'memory-get',
         work: 'read from memory with `getSync`',
         against: /lmdb/,
-        answer: ({ value, verdict }) =>
-          `A read from memory with \`getSync\` takes ${numberText(value)} ns, which is ${verdict()}.`,
-      },
-      {
-        caseName: 'synced-put',
-        work: 'synced write, 64 writers',
-        against: /RocksDB/,
       },
       {
         caseName: 'ycsb-e',
         work: 'short scan with a `{tag}`',
         against: /lmdb/,
-        answer: ({ verdict }) => `A scan within a \`{tag}\` is ${verdict()}.`,
       },
       {
         caseName: 'ycsb-e-untagged',
         work: 'the same scan without a tag',
         against: /Sunwise/,
-        answer: ({ verdict }) =>
-          `With ${numberText(scannedKeys)} keys in memory, a scan without a tag is ${verdict('with one')}. ` +
-          'With millions on disk, it takes [far longer](../operations/sizing.md#see-how-one-node-grows).',
+        answer: () =>
+          `The scans have ${numberText(scannedKeys)} keys in memory. With millions on disk, a scan without a tag ` +
+          'takes [far longer](../operations/sizing.md#see-how-one-node-grows).',
       },
     ],
   },
   {
     question: 'How fast is it as a server?',
+    settings: 'one shard, unless the row says otherwise',
     rows: [
       {
         caseName: 'http-get',
-        work: 'read over HTTP',
-        against: /fastify/,
-        answer: ({ value, verdict }) =>
-          `Reads over HTTP reach ${perSecond(value)} on one thread, ${verdict('a fastify server that stores nothing')}.`,
-      },
-      {
-        caseName: 'http-get',
-        work: 'the same, against itself with TLS',
+        work: 'read over HTTP without TLS',
         against: /Sunwise/,
       },
       {
         caseName: 'client-get',
         work: 'read with the Node client',
         against: /Redis/,
-        answer: ({ verdict }) => `From a Node client, reads are ${verdict()}.`,
       },
       { caseName: 'client-put', work: 'synced write with the Node client', against: /Redis/ },
       {
         caseName: 'redis-get-16',
         work: '`GET` over the Redis protocol, pipelines of 16',
         against: /Valkey|Redis/,
-        answer: ({ verdict }) => `Over the Redis protocol, pipelined reads are ${verdict()}.`,
       },
       {
         caseName: 'shard-scaling',
@@ -138,18 +121,17 @@ export const questions: readonly Question[] = [
   },
   {
     question: 'How fast is it in a cluster?',
+    settings: 'three nodes of one shard each',
     rows: [
       {
         caseName: 'strong-get',
         work: 'read in a strong bucket',
         against: /etcd/,
-        answer: ({ value, verdict }) => `On three nodes, strong reads reach ${perSecond(value)}, ${verdict()}.`,
       },
       {
         caseName: 'strong-put',
         work: 'synced write in a strong bucket',
         against: /etcd/,
-        answer: ({ value, verdict }) => `Strong writes reach ${perSecond(value)}, ${verdict()}.`,
       },
       // An available bucket promises less than etcd, so this row has no baseline.
       { caseName: 'cluster-put', work: 'synced write in an available bucket' },
@@ -177,8 +159,7 @@ export const questions: readonly Question[] = [
           `peak: ${numberText(metric(peakMetric))} per second`,
         ],
         answer: ({ metric }) =>
-          `Three nodes serve one client up to ${numberText(metric(peakMetric))} writes per second. When it offers ` +
-          `${perSecond(metric(rateMetric('offered', overloadFactor)))}, writes succeed at ` +
+          `When one client offers three nodes ${overloadFactor} times their peak, writes succeed at ` +
           `${Math.round((100 * metric(rateMetric('successes', overloadFactor))) / metric(peakMetric))} % of ` +
           `that peak. Of the others, ${perSecond(metric(rateMetric('none', overloadFactor)))} fail without writing, ` +
           `and ${perSecond(metric(rateMetric('unknown', overloadFactor)))} have an unknown outcome.`,
@@ -192,9 +173,6 @@ export const questions: readonly Question[] = [
         caseName: 'sites-latency',
         work: `synced write in an available bucket, ${roundTripMs} ms round trips`,
         cells: ({ metric }) => [p99(metric('put p99 ms')), `one site: ${p99(metric('put p99 ms in one site'))}`],
-        answer: ({ metric }) =>
-          `With round trips of ${roundTripMs} ms between two sites, 99 % of the writes to an available bucket take ` +
-          `at most ${numberText(metric('put p99 ms'))} ms.`,
       },
       {
         caseName: 'sites-strong',
@@ -203,8 +181,6 @@ export const questions: readonly Question[] = [
           p99(metric('p99 ms from the other site')),
           `in the home site: ${p99(metric('p99 ms at home'))}`,
         ],
-        answer: ({ metric }) =>
-          `A strong write from outside the home site has a ${p99(metric('p99 ms from the other site'))}.`,
       },
       {
         caseName: 'sites-loss',
@@ -245,13 +221,12 @@ export const questions: readonly Question[] = [
   },
   {
     question: 'How fast is it with more data than memory?',
+    settings: 'one shard, in the process',
     rows: [
       {
         caseName: 'cold-get-concurrent',
         work: 'read 1 KB from the disk, 64 at a time',
         against: /RocksDB/,
-        answer: ({ value, verdict }) =>
-          `In your process, reads that need the disk reach ${perSecond(value)}, ${verdict()}.`,
       },
       {
         caseName: 'cold-get-concurrent',
@@ -267,7 +242,6 @@ export const questions: readonly Question[] = [
         caseName: 'table-fill-1kb',
         work: 'fill a store with 1 KB values, unsynced',
         against: /RocksDB/,
-        answer: ({ verdict }) => `Filling a store is ${verdict()}.`,
       },
     ],
   },

@@ -102,17 +102,17 @@ test('shard-scaling doubles the shards up to the cores, and the page has a row f
   assert.deepEqual(questionSections([result]).match(/[\d.]+ times as fast/g), ['3 times as fast', '1.5 times as fast'])
 })
 
-test('An answer follows its result, and names no winner within the noise', () => {
+test('A verdict follows its result, and names no winner within the noise', () => {
   for (const [lmdbNanos, spread, verdict] of [
-    [250, 0.2, '2.5 times as fast as lmdb'],
-    [25, 0.2, '4 times slower than lmdb'],
-    [130, 0.2, '1.3 times as fast as lmdb'],
-    [130, 0.4, 'about as fast as lmdb'],
-    [80, 0.4, 'about as fast as lmdb'],
-    [105, 0, 'about as fast as lmdb'],
+    [250, 0.2, '2.5 times as fast'],
+    [25, 0.2, '4 times slower'],
+    [130, 0.2, '1.3 times as fast'],
+    [130, 0.4, 'about as fast'],
+    [80, 0.4, 'about as fast'],
+    [105, 0, 'about as fast'],
   ] as const) {
     const page = questionSections([memoryGet('ns/op', 100, spread, ['lmdb', lmdbNanos])])
-    assert.ok(page.includes(`takes 100 ns, which is ${verdict}.`), page)
+    assert.ok(page.includes(`| 100 ns | lmdb (get): ${lmdbNanos} ns | ${verdict} |`), page)
   }
 })
 
