@@ -1,11 +1,14 @@
-/** Summarizes the long test runs of docs/evidence/runs.jsonl, for docs/contributing/test-reports.md. */
+/** Shows the latest run of each long test in docs/evidence/runs.jsonl, for docs/contributing/test-reports.md. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { tableLines } from './scale.ts'
 
 /** One line of docs/evidence/runs.jsonl. */
 export type EvidenceRun = {
   readonly run: string
+  readonly at: string
   readonly commit: string
+  readonly isModified: boolean
   readonly failures: number
   readonly [field: string]: unknown
 }
@@ -17,74 +20,59 @@ export function readEvidence(root: string): readonly EvidenceRun[] {
   return lines.map((line) => JSON.parse(line) as EvidenceRun)
 }
 
-type Kind = { readonly run: string; readonly what: string; readonly text: (runs: readonly EvidenceRun[]) => string }
+type Kind = {
+  readonly run: string
+  readonly command: string
+  readonly what: string
+  readonly size: (run: EvidenceRun) => string
+}
+
+const count = (value: unknown): string => Number(value).toLocaleString('en')
+
+const faultsOf = (run: EvidenceRun): string =>
+  count(Object.values(run['faults'] as Readonly<Record<string, number>>).reduce((total, each) => total + each, 0))
 
 const kinds: readonly Kind[] = [
   {
     run: 'kill-loop',
-    what: 'A server under load is killed again and again (`test/process/single-node/kill-loop.test.ts`)',
-    text: (runs) =>
-      `${sum(runs, 'kills')} kills, ${sum(runs, 'killsDuringStart')} of them during a start; ${sum(runs, 'acknowledgedWrites')} acknowledged writes`,
+    command: 'test/process/single-node/kill-loop.test.ts',
+    what: 'kills a server under load',
+    size: (run) => `${count(run['kills'])} kills, ${count(run['acknowledgedWrites'])} acknowledged writes`,
   },
   {
     run: 'ring-sweep',
-    what: 'Simulated clusters under faults (`node test/sim/sweep.ts`)',
-    text: (runs) => `${sum(runs, 'seeds')} seeds, ${sum(runs, 'ops')} operations, ${faultsOf(runs)} faults`,
+    command: 'test/sim/sweep.ts',
+    what: 'simulates clusters under faults',
+    size: (run) => `${count(run['seeds'])} seeds, ${count(run['ops'])} operations, ${faultsOf(run)} faults`,
   },
   {
     run: 'table-sweep',
-    what: 'A simulated node crashes at every disk call (`node test/engine/storage/tables/table-sweep.ts`)',
-    text: (runs) => `${sum(runs, 'crashes')} crashes`,
+    command: 'test/engine/storage/tables/table-sweep.ts',
+    what: 'crashes a simulated node at every disk call',
+    size: (run) => `${count(run['crashes'])} crashes`,
   },
   {
     run: 'torture',
-    what: 'Nodes are killed, paused, isolated, wiped and replaced under load (`node test/torture/torture.ts`)',
-    text: (runs) =>
-      `${sum(runs, 'rounds')} rounds, ${faultsOf(runs)} faults, ${sum(runs, 'acked')} acknowledged writes, ${sum(runs, 'strongCalls')} calls to a strong bucket`,
+    command: 'test/torture/torture.ts',
+    what: 'kills, pauses, isolates, wipes and replaces nodes under load',
+    size: (run) =>
+      `${faultsOf(run)} faults, ${count(run['acked'])} acknowledged writes, ${count(run['strongCalls'])} strong calls`,
   },
   {
     run: 'restarts',
-    what: 'Ten times as much data as memory, with kills and restarts (`node test/torture/torture.ts --nodes 1`)',
-    text: (runs) =>
-      `${sum(runs, 'lives')} starts, ${sum(runs, 'kills')} kills, ${sum(runs, 'acknowledgedWrites')} acknowledged writes`,
-  },
-  {
-    run: 'large',
-    what: 'A large store is loaded, backed up, restored and compared (by a test of that commit)',
-    text: (runs) => {
-      const last = latest(runs)
-      return `latest run: ${thousands(last['records'])} records with ${mebibytes(last['memoryBytes'])} of memory, ${thousands(last['loadPerSecond'])} puts/s, ${thousands(last['readsPerSecond'])} gets/s, restart in ${thousands(last['restartMs'])} ms`
-    },
+    command: 'test/torture/torture.ts --nodes 1',
+    what: 'kills and restarts a node with more data than memory',
+    size: (run) => `${count(run['lives'])} starts, ${count(run['acknowledgedWrites'])} acknowledged writes`,
   },
 ]
 
-/** Returns one row for each kind of run that has been recorded. */
+/** Returns one row for each command that has a recorded run. */
 export function evidenceTable(runs: readonly EvidenceRun[]): string {
-  const lines = kinds.flatMap(({ run, what, text }) => {
-    const ofKind = runs.filter((each) => each.run === run)
-    if (ofKind.length === 0) return []
-    return [`| ${what} | ${text(ofKind)} | ${sum(ofKind, 'failures')} | ${latest(ofKind).commit.slice(0, 7)} |`]
+  const rows = kinds.flatMap(({ run, command, what, size }) => {
+    const latest = runs.findLast((each) => each.run === run)
+    if (latest === undefined) return []
+    const origin = `${latest.commit.slice(0, 7)}${latest.isModified ? ' with changes' : ''}, ${latest.at.slice(0, 10)}`
+    return [[`\`node ${command}\` ${what}`, size(latest), String(latest.failures), origin]]
   })
-  return ['| Test | Total | Failures | Latest commit |', '| --- | --- | --- | --- |', ...lines].join('\n')
-}
-
-function latest(runs: readonly EvidenceRun[]): EvidenceRun {
-  return runs.at(-1)!
-}
-
-function sum(runs: readonly EvidenceRun[], name: string): string {
-  return runs.reduce((total, run) => total + Number(run[name] ?? 0), 0).toLocaleString('en')
-}
-
-function faultsOf(runs: readonly EvidenceRun[]): string {
-  const counts = runs.flatMap((run) => Object.values(run['faults'] as Readonly<Record<string, number>>))
-  return counts.reduce((total, count) => total + count, 0).toLocaleString('en')
-}
-
-function thousands(value: unknown): string {
-  return Number(value).toLocaleString('en')
-}
-
-function mebibytes(value: unknown): string {
-  return `${thousands(Math.round(Number(value) / 2 ** 20))} MiB`
+  return tableLines(['Test', 'Latest run', 'Failures', 'Commit'], rows).join('\n')
 }

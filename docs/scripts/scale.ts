@@ -39,7 +39,7 @@ export function readRepair(root: string): RepairEvidence {
 export function repairTable(evidence: RepairEvidence): string {
   const { keys, valueBytes, costs } = evidence
   return [
-    `${originOf(evidence)}: bytes sent until two replicas with ${keys.toLocaleString('en')} keys are equal. Values have ${valueBytes} bytes.`,
+    `${originOf(evidence)}, with \`node test/sim/cluster/repair/repair-cost.ts\`: bytes sent until two replicas with ${keys.toLocaleString('en')} keys are equal. Values have ${valueBytes} bytes.`,
     '',
     ...tableLines(
       ['Keys that differ', 'Bytes sent', 'Bytes per key', 'Bytes to find no difference'],
@@ -67,7 +67,7 @@ export function healingTable(evidence: HealingEvidence): string {
   const mebibytes = (bytes: number): number => bytes / 2 ** 20
   const data = `${mebibytes(costs[0]!.bytesPerNode * scale).toFixed(0)} MiB`
   return [
-    `${originOf(evidence)}, in the simulator: ${data} per node and the default repair rate, both divided by ${scale.toLocaleString('en')}. Pairs are idle / healing.`,
+    `${originOf(evidence)}, with \`node test/sim/cluster/scale/healing-cost.ts\`: ${data} per node and the default repair rate, both divided by ${scale.toLocaleString('en')}. Pairs are idle / healing.`,
     '',
     ...tableLines(
       ['Nodes', 'Eviction to all copies', 'Messages/s per node', 'At the busiest', 'Heap per node, MiB'],
@@ -118,9 +118,9 @@ export const originOf = ({ at, commit, isModified }: Pick<ScaleEvidence, 'at' | 
 
 /** Returns the chart's link and both tables, with their explanations. */
 export function scaleTables(scale: ScaleEvidence): string {
-  const { node, machine, membership, placement } = scale
+  const { membership, placement } = scale
   return [
-    `${originOf(scale)}, Node ${node}, ${machine}. All figures: [evidence/scale.json](../evidence/scale.json).`,
+    `${originOf(scale)}, with \`node test/sim/scale.ts\`. All figures: [evidence/scale.json](../evidence/scale.json).`,
     '',
     '![Detection time and traffic by number of nodes](../evidence/scale.svg)',
     '',
@@ -148,9 +148,8 @@ export function scaleTables(scale: ScaleEvidence): string {
       ]),
     ),
     '',
-    '**Placement of three replicas.** Each cell has four ratios; 1.00 is ideal. The first one is the load',
-    'of the fullest node against its fair share. The others are the data that moves, against the least',
-    'possible, when a node joins, leaves, or doubles its weight.',
+    '**Placement of three replicas.** Each cell has the load of the fullest node against its fair share,',
+    'and then the data that a join moves against the least possible. For both, 1.00 is ideal.',
     '',
     ...tableLines(
       ['Nodes', 'Weights', 'Partitions', 'Sunwise', 'Ring of 150 tokens', 'Rendezvous hashing'],
@@ -173,8 +172,8 @@ function secondsText(ms: number): string {
   return `${(ms / 1000).toFixed(1)} s`
 }
 
-function schemeText({ worst, join: joined, leave, weight }: SchemeFigures): string {
-  return [worst, joined, leave, weight].map((value) => value?.toFixed(2) ?? '-').join(' / ')
+function schemeText({ worst, join: joined }: SchemeFigures): string {
+  return [worst, joined].map((value) => value?.toFixed(2) ?? '-').join(' / ')
 }
 
 const chartWidth = 860
