@@ -98,6 +98,8 @@ test('A single node changes a bucket or a user only if the condition holds (slow
     await expect(200, 'DELETE users/ops', first)
     await expectRefusals(first)
     await expect(201, 'PUT users/ops', {}, user)
+    const { name: _name, ...read } = await fixture.listed('a', 'users', 'ops')
+    await expect(200, 'PUT users/ops', {}, read)
     await expectRefusals(first)
     for (const [path, body] of [
       ['users/ops', { role: 'write', buckets: ['carts'] }],

@@ -31,6 +31,12 @@ export function bodySchema(properties: ObjectSchema['properties'], required: rea
   return { type: 'object', properties, required, additionalProperties: false }
 }
 
+/** Returns the schemas of members of a response that a client may send back with what it has changed. */
+export function ignored(members: ObjectSchema['properties']): ObjectSchema['properties'] {
+  const description = 'as in a response. It is ignored'
+  return Object.fromEntries(Object.entries(members).map(([name, schema]) => [name, { ...schema, description }]))
+}
+
 /** Returns an error that names the invalid field. It omits the value, which may be a password. */
 function errorOf(schema: ObjectSchema, faults: readonly ErrorObject[]): SunwiseError {
   // A misspelled field causes two errors: unknown and missing. Prefer "unknown", which suggests the

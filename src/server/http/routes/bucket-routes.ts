@@ -13,7 +13,7 @@ import { checkBucket, etagOfBucket, storedBucketOf } from '../../metadata-condit
 import type { HttpContext } from '../http-context.ts'
 import { metadataConditionOf } from '../parsing/request-fields.ts'
 import { forbidden, withCaller } from '../requests/access.ts'
-import { bodySchema } from '../requests/json-body.ts'
+import { bodySchema, ignored } from '../requests/json-body.ts'
 import { jsonResponse, type Route, responding, respondTagged, respondWith } from '../route.ts'
 import { parseTtlMs } from '../schemas/query.ts'
 import { flag, integer, listOf, named, object, positiveInteger, quorum, text, whole } from '../schemas/schemas.ts'
@@ -52,13 +52,6 @@ const etag = {
   description:
     'For If-Match. It changes with the properties, and when the bucket is created again. Missing in a backup',
 }
-/** A client may send back the properties that it has read, together with these. */
-const ignored = Object.fromEntries(
-  Object.entries({ etag, ...size }).map(([name, { type }]) => [
-    name,
-    { type, description: 'as in a response. It is ignored' },
-  ]),
-)
 const bucketSchema = named(
   'Bucket',
   object({ name: text, ...properties, etag, ...size }, ['name', ...Object.keys(properties)]),
@@ -201,7 +194,7 @@ const putBucket: Route<
   access: 'monitor',
   summary: 'Creates a bucket, or changes its properties. Needs the role admin, unless nothing changes',
   headers: ['If-Match', 'If-None-Match'],
-  body: bodySchema({ ...properties, ...ignored }),
+  body: bodySchema({ ...properties, ...ignored({ etag, ...size }) }),
   responses: {
     200: { ...jsonResponse('Changed', bucketSchema), headers: ['ETag'] },
     201: { ...jsonResponse('Created', bucketSchema), headers: ['Location', 'ETag'] },

@@ -20,7 +20,7 @@ import { etagOfUser } from '../../metadata-conditions.ts'
 import { secretOf } from '../parsing/credentials.ts'
 import { metadataConditionOf } from '../parsing/request-fields.ts'
 import { authorize, forbidden, withCaller } from '../requests/access.ts'
-import { bodySchema } from '../requests/json-body.ts'
+import { bodySchema, ignored } from '../requests/json-body.ts'
 import type { NodeHttpRequest } from '../requests/node-request.ts'
 import { jsonResponse, type Route, responding, respondWith } from '../route.ts'
 import { flag, integer, listOf, named, text, whole } from '../schemas/schemas.ts'
@@ -158,6 +158,7 @@ const putUser: Route<{
   readonly role: Role
   readonly buckets?: string[] | null
   readonly password?: string
+  readonly etag?: string
 }> = {
   operationId: 'putUser',
   method: 'PUT',
@@ -165,7 +166,7 @@ const putUser: Route<{
   access: 'admin',
   summary: 'Creates a user, or replaces its role and buckets. Only a new user needs a password',
   headers: ['If-Match', 'If-None-Match'],
-  body: bodySchema({ role: userMembers.role, buckets: userMembers.buckets, password }, ['role']),
+  body: bodySchema({ role: userMembers.role, buckets: userMembers.buckets, password, ...ignored({ etag }) }, ['role']),
   responses: { 200: jsonResponse('Changed', changedUser), 201: jsonResponse('Created', changedUser) },
   errors: [...errors, 'PRECONDITION_FAILED'],
   handle(request, { params: { name }, body }) {
