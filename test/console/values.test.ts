@@ -123,6 +123,17 @@ describe('siblings in the console', () => {
     assert.deepEqual(proposalOf([first], [second]), [first, second])
   })
 
+  it('loses no item to a null, to an empty id, or to an id that several items have', () => {
+    assert.deepEqual(proposalOf({ items: null }, { items: ['pear'] }), { items: ['pear'] })
+    assert.deepEqual(proposalOf(null, ['pear'], ['plum']), ['pear', 'plum'])
+    for (const id of [null, '', 1]) {
+      const [pear, plum] = ['pear', 'plum'].map((name) => (id ? { id, sku: name } : { id, name }))
+      assert.deepEqual(proposalOf([pear], [plum]), [pear, plum])
+    }
+    const [small, medium, large] = ['S', 'M', 'L'].map((size) => ({ id: 'shirt', size }))
+    assert.deepEqual(proposalOf([small, medium], [medium, large]), [small, medium, large])
+  })
+
   it('proposes each item as often as the sibling with most of them has it', () => {
     const fruit = fc.constantFrom('pear', 'plum', 'fig', 'lime')
     const number = fc.integer({ min: 1, max: 3 })
@@ -135,7 +146,10 @@ describe('siblings in the console', () => {
     )
     const nameOf = (each: string | { id?: number; sku?: string }) =>
       typeof each === 'string' ? each : each.id ? `post ${each.id}` : `line ${each.sku}`
-    const sibling = fc.option(fc.array(item, { maxLength: 6 }), { nil: undefined })
+    const hasEachPostOnce = (names: string[]) =>
+      names.every((name, at) => !name.startsWith('post') || names.indexOf(name) === at)
+    const list = fc.array(item, { maxLength: 6 }).filter((items) => hasEachPostOnce(items.map(([, name]) => name)))
+    const sibling = fc.option(list, { nil: undefined })
     fc.assert(
       fc.property(fc.array(sibling, { minLength: 2, maxLength: 4 }), (siblings) => {
         const { items = [] } = proposalOf(...siblings.map((list) => ({ items: list?.map(([value]) => value) })))

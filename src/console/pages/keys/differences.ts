@@ -14,6 +14,8 @@ export type DifferenceRow = {
   readonly isSame: boolean
   /** An earlier row has the same item. */
   readonly isRepeat?: boolean
+  /** The sibling whose cell is proposed, if it is not the first that has one. */
+  readonly proposed?: number | undefined
   /** The row opens an object or an array. So many rows follow that are left out if it is. */
   readonly innerRows?: number
 }
@@ -109,15 +111,31 @@ function canonical(node: JsonNode): string {
   return `${node.label}${node.token}${(node.token === '{' ? parts!.sort() : parts) ?? ''};`
 }
 
+/** Returns the member that names a record. A record that is not saved yet may have an empty one. */
+function idOf({ token, children }: JsonNode): JsonNode | undefined {
+  const isId = (member: JsonNode) => /^(_?id|uuid)$/i.test(nameOf(member)) && !['null', '""'].includes(member.token)
+  return token === '{' ? children!.find(isId) : undefined
+}
+
+/** Returns the ids that several records of one list have, such as the sizes of a product. */
+function sharedIdsOf(list: readonly JsonNode[]): string[] {
+  const ids = list.flatMap((item) => idOf(item) ?? [])
+  return [...Map.groupBy(ids, canonical)].flatMap(([id, { length }]) => (length > 1 ? id : []))
+}
+
 /**
  * Returns what makes an item of an array the same in all siblings: the id of a record, or else all
  * of it but its quantity. Any other guess could take two items for one, and lose one of them.
  */
-function identityOf(item: JsonNode): string {
+function identityOf(item: JsonNode, sharedIds: ReadonlySet<string>): string {
   if (item.token !== '{') return canonical(item)
-  const id = item.children!.find((member) => /^(_?id|uuid)$/i.test(nameOf(member)))
+  const id = idOf(item)
   const rest = item.children!.filter((member) => !/^(count|qty|quantity)$/i.test(nameOf(member)))
-  return canonical(rest.length === 0 ? item : { ...item, children: id ? [id] : rest })
+  if (id === undefined || sharedIds.has(canonical(id)))
+    return canonical(rest.length === 0 ? item : { ...item, children: rest })
+  // Two clients may give the next number to different lines of a cart.
+  const product = rest.filter((member) => /^(sku|product(_?id)?)$/i.test(nameOf(member)))
+  return canonical({ ...item, children: [id, ...product] })
 }
 
 /** A child in each sibling. `isRepeat`: another sibling has it at an earlier place. */
@@ -132,10 +150,12 @@ function alignMembers(lists: readonly (readonly JsonNode[])[]): Child[] | undefi
 }
 
 function alignItems(lists: readonly (readonly JsonNode[])[]): Child[] {
+  const sharedIds = new Set(lists.flatMap(sharedIdsOf))
   // A list may have an item twice on purpose, so equal items are numbered.
   const identities = lists.map((list) => {
     const counts = new Map<string, number>()
-    return list.map(identityOf).map((identity) => {
+    return list.map((item) => {
+      const identity = identityOf(item, sharedIds)
       counts.set(identity, (counts.get(identity) ?? 0) + 1)
       return `${counts.get(identity)} ${identity}`
     })
@@ -157,20 +177,22 @@ function alignItems(lists: readonly (readonly JsonNode[])[]): Child[] {
 
 /** Returns rows without the commas between members, which depend on what is taken. */
 function jsonRows({ nodes, isRepeat = false }: Child, indent: string): DifferenceRow[] {
-  const present = nodes.filter((node) => node !== undefined)
-  const first = present[0]!
-  const isSameKind = present.every(({ children, token }) => children !== undefined && token === first.token)
+  // Many programs write an empty list as null.
+  const filled = nodes.filter((node) => node !== undefined).filter(({ token }) => token !== 'null')
+  const first = filled[0] ?? nodes.find(Boolean)!
+  const proposed = nodes.indexOf(first)
+  const isSameKind = filled.every(({ children, token }) => children !== undefined && token === first.token)
   const lists = nodes.map((node) => node?.children ?? [])
   const alignChildren = first.token === '{' ? alignMembers : alignItems
-  const children = isSameKind && present.length > 1 && !isRepeat ? alignChildren(lists) : undefined
+  const children = isSameKind && filled.length > 1 && !isRepeat ? alignChildren(lists) : undefined
   if (children === undefined || children.length === 0)
-    return [{ ...rowOf(nodes.map((node) => node && prettyJson(node, indent))), isRepeat }]
+    return [{ ...rowOf(nodes.map((node) => node && prettyJson(node, indent))), isRepeat, proposed }]
   const inner = [
     ...children.flatMap((child) => jsonRows(child, `${indent}  `)),
     rowOf(nodes.map(() => `${indent}${closingOf(first)}`)),
   ]
-  const opening = rowOf(nodes.map((node) => node && `${indent}${first.label}${first.token}`))
-  return [{ ...opening, innerRows: inner.length }, ...inner]
+  const opening = rowOf(nodes.map((node) => node && `${indent}${first.label}${node.token}`))
+  return [{ ...opening, proposed, innerRows: inner.length }, ...inner]
 }
 
 /** Aligns siblings. The format must be one of `editFormatsOf`. */
@@ -187,7 +209,9 @@ export function compare(values: readonly Bytes[], format: Format): DifferenceRow
 
 /** Takes each part once, from the first sibling that has it. So a part that only one sibling has is kept. */
 export function initialSelection(rows: readonly DifferenceRow[]): Selection {
-  return rows.map(({ cells, isRepeat }) => (isRepeat ? [] : [cells.findIndex((cell) => cell !== undefined)]))
+  return rows.map(({ cells, isRepeat, proposed }) =>
+    isRepeat ? [] : [proposed ?? cells.findIndex((cell) => cell !== undefined)],
+  )
 }
 
 /** Whether the merged value has this cell's text, from this sibling or from an equal one. */
@@ -206,17 +230,19 @@ export function toggle(
   return format === 'text' ? [...taken, column].sort((a, b) => a - b) : [column]
 }
 
+const opens = (part: string): boolean => part.endsWith('{') || part.endsWith('[')
+
 /** Returns the merged value as the text of an editor. */
 export function merge(rows: readonly DifferenceRow[], selection: Selection, format: Format): string {
   const parts: string[] = []
   for (let at = 0; at < rows.length; at++) {
     const [{ cells, innerRows = 0 }, taken] = [rows[at]!, selection[at]!]
     parts.push(...taken.map((column) => cells[column]!))
-    if (taken.length === 0) at += innerRows
+    if (taken.length === 0 || !opens(parts.at(-1)!)) at += innerRows
   }
   if (format !== 'json') return parts.join('\n')
   const isLast = (at: number): boolean => /^\s*[}\]]/.test(parts[at + 1] ?? ']')
-  return parts.map((part, at) => ('{['.includes(part.at(-1)!) || isLast(at) ? part : `${part},`)).join('\n')
+  return parts.map((part, at) => (opens(part) || isLast(at) ? part : `${part},`)).join('\n')
 }
 
 export type Mark = { readonly text: string; readonly differs: boolean }
