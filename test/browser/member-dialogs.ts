@@ -32,6 +32,7 @@ screenTest('the dialog that removes a node follows its death and its return', as
     await button(page, 'Continue with this state').click()
     await dialog.getByLabel('Force').check()
     await dialog.getByText('Writes that only db3 has are lost').waitFor()
+    await untilInView(dialog.getByLabel('I accept'))
     assert.equal(await dialog.getByLabel('I accept').isChecked(), false)
     await dialog.getByLabel('I accept').check()
     // The page does not learn of the return, so only the server can refuse the removal.
@@ -116,6 +117,7 @@ browserTest(
     try {
       await using _empty = await visitor(cluster, [], address, 'empty')
       await page.locator('.notice', { hasText: 'empty' }).getByText('--replaces db3').waitFor()
+      assert.equal(await page.locator('.health small').innerText(), '2 of 3 nodes up')
     } finally {
       await victim.restart()
     }

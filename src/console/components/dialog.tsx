@@ -12,6 +12,8 @@ type Props = {
   isDangerous?: boolean
   isWide?: boolean
   canSubmit?: boolean
+  /** A check box that the main button waits for. It stands beside the buttons, so it is always in view. */
+  consent?: ComponentChildren
   /**
    * Called by the main button. If it throws, the dialog shows the error. The dialog stays open
    * until its parent removes it.
@@ -49,6 +51,7 @@ export function Dialog({ title, submitLabel, cancelLabel, isDangerous, isWide, c
   }
   const buttons = (
     <>
+      {submitLabel && props.consent}
       <Button onClick={props.onClose}>{cancelLabel ?? (submitLabel ? 'Cancel' : 'Close')}</Button>
       {submitLabel && <SubmitButton kind={isDangerous ? 'danger' : 'primary'}>{submitLabel}</SubmitButton>}
     </>

@@ -15,8 +15,10 @@ const healthTexts: Readonly<Record<Health, string>> = {
 export function HealthLink() {
   const { status, error } = useShared(feed)
   if (status === undefined) return null
-  const all = status.nodes.length
-  const up = status.nodes.filter(({ liveness }) => liveness === 'up').length
+  // A node that waits is no member, but it may be the only node that is known.
+  const nodes = status.nodes.filter(({ state }) => state !== 'waiting' || status.epoch === 0)
+  const all = nodes.length
+  const up = nodes.filter(({ liveness }) => liveness === 'up').length
   return (
     <a class={`health ${error ? 'neutral' : status.health}`} href={linkTo('overview')} title={status.summary}>
       <strong>{error ? 'No connection' : healthTexts[status.health]}</strong>

@@ -20,7 +20,7 @@ export type ChangeProps = DialogProps & {
 }
 
 type Props = ChangeProps &
-  Pick<ComponentProps<typeof Dialog>, 'isWide' | 'isDangerous' | 'canSubmit'> & { done: string }
+  Pick<ComponentProps<typeof Dialog>, 'isWide' | 'isDangerous' | 'canSubmit' | 'consent'> & { done: string }
 
 export function ChangeDialog({ name, body, done, isWithdrawn, canSubmit = true, onDone, onChanged, ...dialog }: Props) {
   const cluster = useCluster()

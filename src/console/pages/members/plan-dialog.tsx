@@ -1,5 +1,4 @@
 /** Shows what a change of members would do, and makes it only after the user has accepted its risks. */
-import type { ComponentChildren } from 'preact'
 import { useEffect, useState } from 'preact/hooks'
 import { ApiError } from '../../api.ts'
 import { Fact } from '../../components/fact.tsx'
@@ -35,10 +34,10 @@ export function PlanDialog({ isInvalid, children, ...props }: ChangeProps & { is
   const subject = JSON.stringify([inputs, risks])
   const [accepted, setAccepted] = useState<string>()
   const isAccepted = risks.length === 0 || accepted === subject
-  const consent = (
+  const consent = risks.length > 0 && (
     <label class="check">
       <input type="checkbox" checked={isAccepted} onChange={() => setAccepted(isAccepted ? undefined : subject)} />I
-      accept {risks.length === 1 ? 'this risk' : 'these risks'}
+      accept {risks.length === 1 ? 'this risk' : `these ${risks.length} risks`}
     </label>
   )
   const placeholder = error && !isOutdated ? <ErrorNotice error={error} /> : !isInvalid && <Loading />
@@ -48,11 +47,12 @@ export function PlanDialog({ isInvalid, children, ...props }: ChangeProps & { is
       isWide
       isDangerous={risks.length > 0}
       canSubmit={isInvalid || (plan?.isPossible === true && isAccepted)}
+      consent={consent}
       done="The change is committed."
     >
       {children}
       <div class="plan stack" aria-live="polite">
-        {plan ? <PlanView plan={plan}>{consent}</PlanView> : placeholder}
+        {plan ? <PlanView plan={plan} /> : placeholder}
       </div>
     </ChangeDialog>
   )
@@ -63,8 +63,7 @@ function receivedText({ receives, bytes }: Share): string {
   return bytes ? formatBytes(bytes) : formatCount(receives)
 }
 
-/** `children` follow the risks, if there are any. */
-function PlanView({ plan, children }: { plan: Plan; children: ComponentChildren }) {
+function PlanView({ plan }: { plan: Plan }) {
   const { nodes, risks = [], notes = [], changes, replicasToMove = 0, bytesToMove, etaMs } = plan
   if (!plan.isPossible) return <Notice tone="neutral">{sentence(plan.why!)}</Notice>
   const most = Math.max(1, ...(nodes ?? []).map(({ after }) => after))
@@ -99,7 +98,6 @@ function PlanView({ plan, children }: { plan: Plan; children: ComponentChildren 
           After this change, {message}. {sentence(advice)}
         </Notice>
       ))}
-      {risks.length > 0 && children}
       {nodes && (
         <div class="outcome flush">
           <dl class="value-facts">
