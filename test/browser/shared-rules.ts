@@ -19,6 +19,16 @@ screenTest('a double click or a held key causes one action', async ({ page, open
   await button(page, 'Remove d').click()
   await button(page, 'Remove d').waitFor({ state: 'detached' })
   assert.deepEqual(await node.json('GET', `/v1/kv/${bucket}/set`), ['b', 'c'])
+
+  // One who goes on clicking means it.
+  await node.json('PATCH', `/v1/kv/${bucket}/map`, { increment: { likes: 1 } })
+  await page.goto(`${node.origin}/#/keys?bucket=${bucket}&key=map`)
+  const likes = (count: number) => page.getByRole('cell', { name: String(count), exact: true }).waitFor()
+  await slowDoubleClick(button(page, 'Add 1 to likes'), () => likes(2))
+  await page.mouse.down({ clickCount: 3 })
+  await page.mouse.up({ clickCount: 3 })
+  await likes(3)
+  assert.deepEqual(await node.json('GET', `/v1/kv/${bucket}/map`), { likes: 3 })
   await node.json('DELETE', `/v1/buckets/${bucket}`)
 
   await page.getByRole('link', { name: 'Users' }).click()

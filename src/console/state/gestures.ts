@@ -13,6 +13,8 @@ export function dropRepeatedGestures(): void {
   const onClick = (event: MouseEvent): void => {
     const target = event.target as Element
     if (event.detail <= 1) firstTarget = target
+    // A third click on one button is meant, as when paging. A form may show other facts by then.
+    else if (event.detail > 2 && target.closest('button[type=button]')?.contains(firstTarget as Element | null)) return
     // A label passes its click on to its control.
     else if (target.closest('button') || !(firstTarget as Element | null)?.closest('label, a')?.contains(target))
       drop(event)
