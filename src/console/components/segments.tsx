@@ -11,7 +11,12 @@ export function Segments<Value extends string>({ label, options, value, onChange
   return (
     <fieldset class="segments" aria-label={label}>
       {(Object.keys(options) as Value[]).map((option) => (
-        <button key={option} type="button" aria-pressed={option === value} onClick={() => onChange(option)}>
+        <button
+          key={option}
+          type="button"
+          aria-pressed={option === value}
+          onClick={() => option !== value && onChange(option)}
+        >
           {options[option]}
         </button>
       ))}

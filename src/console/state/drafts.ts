@@ -1,6 +1,6 @@
 /** Knows what the user has typed and not yet saved, and asks before it would vanish. */
 import type { RefObject } from 'preact'
-import { useLayoutEffect } from 'preact/hooks'
+import { useLayoutEffect, useRef } from 'preact/hooks'
 import { Shared } from './shared.ts'
 
 type Control = HTMLInputElement | HTMLTextAreaElement
@@ -26,7 +26,11 @@ export function useDraft(form: RefObject<HTMLFormElement | null>, isKept: boolea
     typed.set(element, controls)
     return () => void typed.delete(element)
   }, [])
-  return () => typed.get(form.current!)?.clear()
+  return () => {
+    typed.get(form.current!)?.clear()
+    // The user may have tried to leave while the save was under way.
+    if (!hasDraft()) answerQuestion(true)
+  }
 }
 
 function draftsIn(scope: Node): Control[] {
@@ -36,10 +40,23 @@ function draftsIn(scope: Node): Control[] {
     .map(([control]) => control)
 }
 
-export const hasDraft = (): boolean => draftsIn(document).length > 0
+export const hasDraft = (scope: Node = document): boolean => draftsIn(scope).length > 0
+
+/** Returns `value`, but while `isHeld` the one from before. So a load cannot pull a form from under the user. */
+export function useHeld<Value>(value: Value, isHeld: boolean): Value {
+  const last = useRef(value)
+  if (!isHeld) last.current = value
+  return last.current
+}
 
 /** The open question. It takes the user's answer. */
 export const discardQuestion = new Shared<((isDiscarded: boolean) => void) | undefined>(undefined)
+
+export function answerQuestion(isDiscarded: boolean): void {
+  const resolve = discardQuestion.value
+  discardQuestion.set(undefined)
+  resolve?.(isDiscarded)
+}
 
 /** Resolves with whether the controls within `scope` may vanish. Asks the user if one has a draft. */
 export async function mayDiscard(scope: Node = document): Promise<boolean> {

@@ -1,5 +1,5 @@
 /** The address of a view is in the fragment, as in `#/keys?bucket=carts&key=ada`. */
-import { hasDraft, mayDiscard } from './drafts.ts'
+import { discardQuestion, hasDraft, mayDiscard } from './drafts.ts'
 import { Shared, useShared } from './shared.ts'
 
 export type PageRoute = { readonly page: string; readonly params: Readonly<Record<string, string | undefined>> }
@@ -16,6 +16,8 @@ export const discards = new Shared(0)
 
 let shownHref = location.href
 addEventListener('hashchange', async () => {
+  // The user has come back while the question was open.
+  if (location.href === shownHref) return discardQuestion.set(undefined)
   if (hasDraft()) {
     // The browser has moved on already, also for its back button.
     if (!(await mayDiscard())) return history.pushState(null, '', shownHref)

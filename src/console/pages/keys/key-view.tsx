@@ -7,7 +7,7 @@ import { Fact } from '../../components/fact.tsx'
 import { Icon } from '../../components/icon.tsx'
 import { Notice } from '../../components/notice.tsx'
 import { Empty, Loaded } from '../../components/states.tsx'
-import { discarding } from '../../state/drafts.ts'
+import { discarding, hasDraft, useHeld } from '../../state/drafts.ts'
 import { useLoad } from '../../state/requests.ts'
 import { linkTo, navigate, useRoute } from '../../state/router.ts'
 import { may } from '../../state/session.ts'
@@ -49,10 +49,12 @@ export function KeyView({ target, onChange }: { target: KeyTarget; onChange(): v
   // Raising `round` reads the key again and drops all edits. So a draft is never saved with the
   // context of a later read.
   const [round, setRound] = useState(0)
-  const read = useLoad((signal) => readKey(target, signal), [round])
+  const latest = useLoad((signal) => readKey(target, signal), [round])
   /** Counts the changes by others, and the edits in a merging bucket. They read the key again, but keep the forms. */
   const [edits, setEdits] = useState(0)
   const [mode, setMode] = useState<'view' | 'edit' | 'delete'>('view')
+  // A read may be under way when the user begins to decide.
+  const read = { ...latest, value: useHeld(latest.value, mode === 'delete' || (mode === 'edit' && hasDraft())) }
   const [notice, setNotice] = useState<string>()
   const heading = useRef<HTMLHeadingElement>(null)
   // On a phone this view hides the list, which had the focus. So move the focus to the heading.

@@ -1,15 +1,17 @@
 /** The list of keys beside the open key. The address has the bucket, the prefix, the page and the key. */
-import { useState } from 'preact/hooks'
+import { useMemo, useState } from 'preact/hooks'
 import { Limits } from '../../../config.ts'
 import { Button } from '../../components/button.tsx'
 import { Dialog } from '../../components/dialog.tsx'
 import { TextField, verbatim } from '../../components/field.tsx'
 import { FieldError } from '../../components/form.tsx'
+import { Notice } from '../../components/notice.tsx'
 import { Card, Page } from '../../components/page.tsx'
 import { Empty, Loaded } from '../../components/states.tsx'
+import { hasDraft, useHeld } from '../../state/drafts.ts'
 import { useLoad } from '../../state/requests.ts'
 import { linkTo, navigate, useRoute } from '../../state/router.ts'
-import { may } from '../../state/session.ts'
+import { currentUser, may } from '../../state/session.ts'
 import { listBuckets } from '../buckets/bucket-api.ts'
 import type { BucketJson } from '../buckets/guarantees.ts'
 import { formatKey, parseKey } from './bytes.ts'
@@ -18,16 +20,21 @@ import { KeyList } from './key-list.tsx'
 import { KeyView } from './key-view.tsx'
 
 export function KeysPage() {
-  const buckets = useLoad(listBuckets, [])
-  return <Loaded load={buckets}>{(all) => <KeyBrowser buckets={all} />}</Loaded>
+  const buckets = useLoad(listBuckets, [], { isLive: true })
+  // Large siblings are slow to render, so a poll that brings no change renders nothing.
+  const etags = buckets.value?.map(({ etag }) => etag).join()
+  const browser = useMemo(() => buckets.value && <KeyBrowser buckets={buckets.value} />, [etags, currentUser()])
+  return <Loaded load={buckets}>{() => browser}</Loaded>
 }
 
 function KeyBrowser({ buckets }: { buckets: readonly BucketJson[] }) {
   const { params } = useRoute()
   const [changes, setChanges] = useState(0)
   const [isCreating, setCreating] = useState(false)
-  const name = params.bucket ?? (buckets.find((each) => each.name === 'default') ?? buckets[0])?.name
-  const bucket = buckets.find((each) => each.name === name)
+  const [first] = useState(buckets.find((each) => each.name === 'default') ?? buckets[0])
+  const name = params.bucket ?? first?.name
+  const listed = buckets.find((each) => each.name === name)
+  const bucket = useHeld(listed, listed === undefined && hasDraft())
   const key = params.key && formatKey(parseKey(params.key))
   const actions = (
     <>
@@ -56,6 +63,11 @@ function KeyBrowser({ buckets }: { buckets: readonly BucketJson[] }) {
   )
   return (
     <Page title="Keys" description="Browse values, edit them, and resolve conflicts." actions={actions}>
+      {bucket !== listed && (
+        <Notice tone="warning" title="This bucket was deleted, or you have lost your role in it">
+          What you have typed cannot be saved there.
+        </Notice>
+      )}
       {bucket === undefined ? (
         <Card>
           <Empty icon="bucket" title="There is no such bucket">
@@ -80,7 +92,7 @@ function KeyBrowser({ buckets }: { buckets: readonly BucketJson[] }) {
           )}
         </div>
       )}
-      {isCreating && <NewKeyDialog bucket={bucket!} onClose={() => setCreating(false)} />}
+      {isCreating && bucket && <NewKeyDialog bucket={bucket} onClose={() => setCreating(false)} />}
     </Page>
   )
 }

@@ -3,14 +3,14 @@
  * changes of other clients stay.
  */
 import type { ComponentChildren } from 'preact'
-import { useEffect, useMemo, useState } from 'preact/hooks'
+import { useEffect, useMemo, useRef, useState } from 'preact/hooks'
 import { Button } from '../../components/button.tsx'
 import { Field, TextField, verbatim } from '../../components/field.tsx'
 import { FieldError, Form, SubmitButton } from '../../components/form.tsx'
 import { ErrorNotice } from '../../components/notice.tsx'
 import { Segments } from '../../components/segments.tsx'
 import { type Column, Table } from '../../components/table.tsx'
-import { discarding } from '../../state/drafts.ts'
+import { discarding, hasDraft } from '../../state/drafts.ts'
 import { useAction } from '../../state/requests.ts'
 import { ttlOf, ttlProblem } from '../buckets/ttl.ts'
 import { decodeUtf8 } from './bytes.ts'
@@ -100,12 +100,26 @@ export function MergingValue({ target, value, mayWrite, onChanged }: Props) {
           />
         </div>
       )}
-      {mayWrite && kind === 'counter' && <CounterForm {...forms} />}
-      {mayWrite && kind === 'set' && <MemberForm {...forms} />}
-      {mayWrite && kind === 'map' && <FieldForm {...forms} rows={rows} />}
-      {mayWrite && value && <ExpiryForm {...forms} expires={value.expiresAtMs !== undefined} />}
+      <Offered when={mayWrite && kind === 'counter'}>
+        <CounterForm {...forms} />
+      </Offered>
+      <Offered when={mayWrite && kind === 'set'}>
+        <MemberForm {...forms} />
+      </Offered>
+      <Offered when={mayWrite && kind === 'map'}>
+        <FieldForm {...forms} rows={rows} />
+      </Offered>
+      <Offered when={mayWrite && value !== undefined}>
+        <ExpiryForm {...forms} expires={value?.expiresAtMs !== undefined} />
+      </Offered>
     </div>
   )
+}
+
+/** Shows a form while it fits the key, or has a draft. The node refuses a change that does not fit. */
+function Offered({ when, children }: { when: boolean; children: ComponentChildren }) {
+  const element = useRef<HTMLDivElement>(null)
+  return when || (element.current && hasDraft(element.current)) ? <div ref={element}>{children}</div> : null
 }
 
 type FormProps = { target: KeyTarget; change: Change }
@@ -195,7 +209,8 @@ function FieldForm({ target, change, rows }: FormProps & { rows: readonly Row[] 
   const [text, setText] = useState('')
   const [chosen, setChosen] = useState<string>()
   // A field keeps its type unless the user chooses another.
-  const type = chosen ?? (rows.some(([each, json]) => each === name && !json!.startsWith('"')) ? 'json' : 'text')
+  const type =
+    chosen ?? (rows.some(([each, json]) => each === name && json?.startsWith('"') === false) ? 'json' : 'text')
   const label = 'Value or amount'
   const send = (button: string | undefined): Promise<KeyWritten> => {
     if (button === 'increment') return editKey(target, { increment: { [name]: amountOf(label, text) } })

@@ -4,8 +4,9 @@ import { useMemo, useState } from 'preact/hooks'
 import { lastExpiryOf } from '../../../base/key-state.ts'
 import { Button } from '../../components/button.tsx'
 import { Dialog } from '../../components/dialog.tsx'
+import { Notice } from '../../components/notice.tsx'
 import { formatBytes, formatCount, plural } from '../../format.ts'
-import { discarding } from '../../state/drafts.ts'
+import { discarding, hasDraft } from '../../state/drafts.ts'
 import { type Bytes, hexLines } from './bytes.ts'
 import { DifferenceRows } from './difference-rows.tsx'
 import {
@@ -158,7 +159,7 @@ function SiblingTable({ target, version, mayWrite, onSaved, children }: Props & 
                     <strong>Sibling {column + 1}</strong>
                     <DownloadButton bytes={value.bytes} name={`sibling ${column + 1}`} />
                     {mayWrite && (
-                      <Button isSmall label={`Keep sibling ${column + 1}`} onClick={discarding(() => setKept(column))}>
+                      <Button isSmall label={`Keep sibling ${column + 1}`} onClick={() => setKept(column)}>
                         Keep
                       </Button>
                     )}
@@ -187,6 +188,7 @@ function SiblingTable({ target, version, mayWrite, onSaved, children }: Props & 
             It becomes the value of the key, with its content type and its expiry. The other{' '}
             {values.length === 2 ? 'sibling is' : `${values.length - 1} siblings are`} deleted. This cannot be undone.
           </p>
+          {hasDraft() && <Notice tone="warning">What you have typed is discarded.</Notice>}
         </Dialog>
       )}
     </>

@@ -16,13 +16,15 @@ import { change, rightsOf, type TokenJson, type UserJson, userKind } from './use
 
 type NewToken = { readonly user: string; readonly token: string }
 
-/** The secrets that the user has not closed yet. They are kept nowhere else. */
-const newTokens = new Shared<readonly NewToken[]>([])
+/** The secrets that are not closed yet, each with the user who has asked for it. They are kept nowhere else. */
+const newTokens = new Shared<readonly (NewToken & { readonly creator: string | undefined })[]>([])
 
 /** Shows each new secret. It is part of the frame, because the user may have left the dialog or the page when one arrives. */
 export function NewTokens() {
-  const [first, ...others] = useShared(newTokens)
+  const all = useShared(newTokens)
+  const first = all.find(({ creator }) => creator === currentUser()?.name)
   if (first === undefined) return null
+  const others = all.filter((each) => each !== first)
   return <SecretDialog key={first.token} user={first.user} secret={first.token} onClose={() => newTokens.set(others)} />
 }
 
@@ -38,13 +40,14 @@ export function TokenDialog({ users, onChanged, onClose }: DialogProps & { users
   const [description, setDescription] = useState('')
   const own = useOwnPassword()
   const create = async (): Promise<void> => {
+    const creator = currentUser()?.name
     const body = { user: seen.name, description: description || undefined }
     const created = await ifSeen((condition) =>
       own.change<NewToken>('The token is created.', 'POST', '/v1/tokens', body, condition),
     )
     onClose()
     onChanged()
-    newTokens.set([...newTokens.value, created])
+    newTokens.set([...newTokens.value, { ...created, creator }])
   }
   return (
     <Dialog title="New token" submitLabel="Create token" onSubmit={create} onClose={onClose}>
