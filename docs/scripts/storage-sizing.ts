@@ -63,8 +63,6 @@ export function largeTable(evidence: LargeEvidence): string {
       [
         row('CPU per put, µs', (size) => text(1000 * perPut(size, 'cpuMs'))),
         row('Bytes written per byte put', (size) => text(perPut(size, 'writtenBytes') / (keyBytes + valueBytes), 1)),
-        row('Tables at rest, bytes per key', (size) => text(perKey(size, 'read', 'tableBytes'))),
-        row('Index and filter at rest, bytes per key', (size) => text(perKey(size, 'read', 'indexBytes'), 1)),
         row('Peak resident memory, MB', ({ load, read }) =>
           text(Math.max(load.residentBytes, read.residentBytes) / 1e6),
         ),
@@ -193,8 +191,7 @@ export function billionTable(evidence: LargeEvidence): string {
   })
   return [
     `- **Disk:** a record takes ${text(tableBytes - keyBytes - valueBytes)} bytes more than its key and value, and up to ${clusterBytesPerRecord} more in a cluster.`,
-    `  Plan ${overwriteFactor} times the tables at rest, plus the size of \`--memory\` for the log and the reserve.`,
-    `- **Memory:** index and filter take ${text(indexBytes, 1)} bytes per key. With the same factor, 1 GiB of \`--memory\``,
+    `- **Memory:** index and filter take ${text(indexBytes, 1)} bytes per key. Allowing for overwrites, 1 GiB of \`--memory\``,
     `  holds ${Math.floor(GiB / memoryPerKey / 1e6)} million keys.`,
     '',
     ...tableLines(

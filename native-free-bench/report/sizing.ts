@@ -1,5 +1,4 @@
 /** Computes the tables of docs/operations/sizing.md from measured CPU times. */
-import { everydayMix } from '../cases/everyday.ts'
 import { latencyPerSecond, mixLatency } from '../cases/mix.ts'
 import {
   atLowRate,
@@ -20,7 +19,7 @@ import type { Row } from './questions.ts'
 
 /** The results that these tables and those of moving-data.ts and sign-up.ts need. */
 export const sizingInputs: readonly Pick<Row, 'caseName' | 'against'>[] = [
-  { caseName: mixRates.name, against: /Sunwise|etcd/ },
+  { caseName: mixRates.name, against: /Sunwise/ },
   { caseName: mixFiveNodes.name, against: /Sunwise/ },
   { caseName: mixLatency.name },
   { caseName: 'moving-data' },
@@ -31,7 +30,7 @@ export const sizingInputs: readonly Pick<Row, 'caseName' | 'against'>[] = [
 /** Cores to plan for each busy one, so that requests do not queue and a node can fail. */
 const headroom = 2
 const replicas = 3
-/** Requests per second of the large load. It has the proportions of the mix. */
+/** Requests per second of the example of a large load. It has the proportions of the mix. */
 const large = { reads: 120_000, writes: 12_000 }
 
 const resultOf = (results: readonly CaseResult[], name: string): CaseResult =>
@@ -43,20 +42,19 @@ export function ifRatesMeasured(results: readonly CaseResult[], textOf: () => st
   return isMeasured ? textOf() : `The benchmark \`${mixRates.name}\` has no published result yet.`
 }
 
-function rateCostsOf(results: readonly CaseResult[]): Record<'available' | 'strong' | 'merging' | 'etcd', Medians> {
+function rateCostsOf(results: readonly CaseResult[]): Record<'available' | 'strong' | 'merging', Medians> {
   const { sunwise, baselines } = resultOf(results, mixRates.name)
   return {
     available: sunwise,
     strong: baselines.find(({ usage }) => usage === strongUsage)!.medians!,
     merging: baselines.find(({ usage }) => usage === mergingUsage)!.medians!,
-    etcd: baselines.find(({ name }) => name === 'etcd')!.medians!,
   }
 }
 
-/** Shows what three nodes and three etcd members need at each measured rate. */
+/** Shows what three nodes need at each measured rate. */
 export function sizingTable(results: readonly CaseResult[]): string {
-  const { available, strong, merging, etcd } = rateCostsOf(results)
-  const columns = [available, strong, merging, etcd]
+  const { available, strong, merging } = rateCostsOf(results)
+  const columns = [available, strong, merging]
   const row = (title: string, cellOf: (medians: Medians) => string) => [title, ...columns.map(cellOf)]
   const rows = [
     ...fixedRates.map((rate) =>
@@ -65,7 +63,7 @@ export function sizingTable(results: readonly CaseResult[]): string {
     row('Peak, requests per second', ({ metrics }) => numberText(metrics['op/s']!)),
     row('CPU µs per request at the peak', ({ value }) => numberText(value)),
   ]
-  const table = markdownTable(['Measured', 'Available bucket', 'Strong bucket', 'Merging bucket', 'etcd'], rows)
+  const table = markdownTable(['Measured', 'Available bucket', 'Strong bucket', 'Merging bucket'], rows)
   const { warning } = resultOf(results, mixRates.name)
   return warning === undefined ? table : `${table}\n\n**These figures are unreliable, because ${warning}.**`
 }
@@ -132,28 +130,6 @@ function settingRow(perSecond: number, metrics: Metrics): string[] {
   ]
 }
 
-/** Returns what `everyday-mix` cost, because `mix-rates` has two shards on every machine. */
-function defaultsComparison(results: readonly CaseResult[]): string {
-  const result = results.find(({ name }) => name === everydayMix.name)
-  if (result === undefined) return ''
-  const [own, etcd] = [result.sunwise, result.baselines[0]!.medians!].map(({ metrics }) =>
-    numberText(metrics[serverCpu]!),
-  )
-  return `In another run, with default settings, a strong bucket needed ${own} µs and etcd ${etcd} µs. `
-}
-
-function etcdComparison(perSecond: number, results: readonly CaseResult[]): string {
-  const { available, strong, etcd } = rateCostsOf(results)
-  const costText = ({ value }: Medians): string =>
-    `${numberText(value)} µs (${numberText(coresFor(perSecond, value))} cores)`
-  return wrapped(
-    `**To judge these cores, compare etcd.** With three members and its data in memory, it needs ${costText(etcd)} ` +
-      `for these requests. Sunwise with two shards needs ${costText(available)}, or ${costText(strong)} in a strong bucket. ` +
-      defaultsComparison(results) +
-      'etcd was not measured with reads from disk.',
-  )
-}
-
 /** Shows what the mix costs with each setting, and the machines that follow from it for the large load. */
 export function machinesTable(results: readonly CaseResult[]): string {
   const perSecond = large.reads + large.writes
@@ -166,8 +142,8 @@ export function machinesTable(results: readonly CaseResult[]): string {
   const highest = (metric: string): number => Math.max(...settings.map(({ metrics }) => metrics[metric]!))
   return [
     wrapped(
-      `This estimate is for **${numberText(perSecond)} requests per second**: ${numberText(large.reads)} reads and ` +
-        `${numberText(large.writes)} writes. No cluster has been run at that load. The CPU times were measured at up ` +
+      `As an example, take ${numberText(large.reads)} reads and ${numberText(large.writes)} writes per second. ` +
+        `**No cluster has been run at that load.** The benchmark \`${mixFiveNodes.name}\` measured the CPU times at up ` +
         `to ${numberText(highest('op/s'))} per second. The low figures had ${pipelined.inFlight} requests in flight, ` +
         `and the high ones at most ${unpipelined.inFlight}. They include up to ${Math.ceil(highest(compilerShare))} % for V8's helper threads.`,
     ),
@@ -178,9 +154,8 @@ export function machinesTable(results: readonly CaseResult[]): string {
       ],
       settings.map(({ usage, metrics }) => [usage, ...settingRow(perSecond, metrics)]),
     ),
-    ifRatesMeasured(results, () => etcdComparison(perSecond, results)),
     wrapped(
-      `From memory, at ${numberText(latencyPerSecond)} requests per second on three nodes, ` +
+      `In \`${mixLatency.name}\`, three nodes served ${numberText(latencyPerSecond)} requests per second from memory: ` +
         `${numberText(latency.value)} % took less than 1 ms, and 99 % less than ${numberText(latency.metrics['p99 ms']!)} ms.`,
     ),
   ].join('\n\n')

@@ -203,7 +203,6 @@ const rates: CaseResult = {
   baselines: [
     { name: 'Sunwise', usage: 'strong bucket', medians: rateCosts(400) },
     { name: 'Sunwise', usage: 'merging bucket', medians: rateCosts(450) },
-    { name: 'etcd', usage: '', medians: rateCosts(500) },
   ],
 }
 
@@ -226,7 +225,7 @@ test('machinesTable() computes ranges of nodes and cores from the measured CPU t
   const costs: CaseResult = { ...common, name: 'mix-five-nodes', unit: 'µs/op', sunwise: mediansOf(50), baselines }
   const sunwise = { value: 75, metrics: { 'p99 ms': 4 } }
   const latency: CaseResult = { ...common, name: 'mix-latency', unit: '% below 1 ms', limit: 80, sunwise }
-  const table = machinesTable([costs, latency, rates]).replaceAll('\n', ' ')
+  const table = machinesTable([costs, latency]).replaceAll('\n', ' ')
   for (const text of [
     'include up to 6 %',
     '| any node, defaults | 105 to 315 | 50 to 100 | **14 to 27** | 28 to 84 | 66 | 198,000 | 660 |',
@@ -234,15 +233,11 @@ test('machinesTable() computes ranges of nodes and cores from the measured CPU t
     '| client, defaults | 104 to 312 | 40 to 80 | **11 to 22** |',
     '| client, R=1, W=all | 101 to 303 | 10 to 20 | **3 to 6** |',
     '| client, R=1, W=quorum | 100 to 300 | 1 to 2 | **3** |',
-    'it needs 500 µs (132 cores) for these requests. Sunwise with two shards needs 300 µs (80 cores), or 400 µs',
+    'As an example, take 120,000 reads and 12,000 writes per second',
+    'In `mix-latency`, three nodes served',
     '75 % took less than 1 ms, and 99 % less than 4 ms',
   ])
     assert.ok(table.includes(text), `${text} in\n${table}`)
-  const costOf = (micros: number) => ({ value: 1, metrics: { 'server CPU µs/op': micros } })
-  const etcd = { name: 'etcd', usage: '', medians: costOf(250) }
-  const everyday = { ...rates, name: 'everyday-mix', sunwise: costOf(120), baselines: [etcd] }
-  assert.doesNotMatch(table, /default settings/)
-  assert.match(machinesTable([costs, latency, rates, everyday]), /default\ssettings.*120\sµs\sand\setcd\s250\sµs/s)
   assert.match(terminalTable([latency]), /missed/)
   assert.deepEqual(machinesFor({ perSecond: 20_000, readsFrom: 'disk' }, [costs]), {
     nodes: 4,
@@ -269,8 +264,8 @@ test('machinesFor() uses the cost of low rates below the peak, and plans twice t
   )
 })
 
-test('sizingTable() shows each system, and repeats the warning of a disturbed run', () => {
-  assert.match(sizingTable([rates]), /\| 300 \| 400 \| 450 \| 500 \|$/)
+test('sizingTable() shows each kind of bucket, and repeats the warning of a disturbed run', () => {
+  assert.match(sizingTable([rates]), /\| 300 \| 400 \| 450 \|$/)
   assert.match(sizingTable([{ ...rates, warning: 'it was busy' }]), /unreliable, because it was busy/)
 })
 
