@@ -526,13 +526,19 @@ function metricTables(): string {
 }
 
 function alertTable(): string {
-  const rows = readFailures(root).map(({ name, alert, severity, afterMinutes }) => [
-    name,
-    `\`${alert}\``,
-    severity,
-    `${afterMinutes}m`,
-  ])
-  return table(['Failure', 'Alert', 'Severity', 'After'], rows)
+  const meanings: Record<string, string> = {
+    critical: 'Let **critical** alerts wake you, because requests fail or soon will, or data is at risk:',
+    warning: 'A **warning** means that the cluster still serves, but may not survive another failure:',
+  }
+  return [...Map.groupBy(readFailures(root), ({ severity }) => severity)]
+    .flatMap(([severity, failures]) => [
+      meanings[severity]!,
+      table(
+        ['Failure', 'Alert', 'After'],
+        failures.map(({ name, alert, afterMinutes }) => [name, `\`${alert}\``, `${afterMinutes}m`]),
+      ),
+    ])
+    .join('\n\n')
 }
 
 // Shell sessions.

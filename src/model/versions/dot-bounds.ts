@@ -16,7 +16,7 @@
  *     highest      a: 7                 a: 40, b: 12          they agree
  *
  * Some changes of a record have no dot. A record that may have one gives no bounds
- * (engine/storage/record-versions.ts: isKnownByDots). docs/design/requests.md has the
+ * (engine/storage/record-versions.ts: isKnownByDots). The test's dot-bounds-model.ts has the
  * counterexamples.
  *
  * Little-endian, in any order of actors. The version of packets (engine/frames/packet.ts) covers

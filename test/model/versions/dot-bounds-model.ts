@@ -33,19 +33,31 @@ import {
 } from '../../../src/model/versions/version-set.ts'
 import { contextOf, dotsOf, mutationOf, plainActors, versionOf } from './sets.ts'
 
-/** A run can leave out one condition, to show that the rule needs it. */
+/**
+ * A run can leave out one condition, to show that the rule needs it. In the comments, which say what
+ * goes wrong then, A reads and B confirms.
+ */
 export const conditions = [
+  // Without either of these two, A returns a value that B has replaced.
   'the key is not in memory',
   'the reader has seen the tables',
+  // A returns a write that no quorum has, and the next read goes back.
   'the peer has seen the record',
+  // Without either of these two, A claims a write that its record does not show.
   'the reader takes its dots before it reads',
   'the reader takes its own dots, not the stable ones',
+  // Without any of these three, A reads a value, and its request is delayed. The missed delete
+  // arrives, and B purges the tombstone.
   'stable dots may be purged',
   'dots from before a restart may be purged',
   'dots from another dot set may be purged',
+  // The dots of a replica that lost data promise records that are gone.
   'a loss withdraws the dots',
+  // A value has expired on B only, under the same dot.
   'the record is not a tombstone',
+  // Only A knows that an older version was replaced, and a later read of B and C returns that version.
   'the record is not altered',
+  // B has removed a sibling for a write that left no dot. Merging buckets do not need this condition.
   'the record has no siblings',
 ] as const
 export type Condition = (typeof conditions)[number]
