@@ -13,6 +13,10 @@
 /** What a failed request did to the stored data. */
 export type Outcome = 'none' | 'partial' | 'unknown'
 
+/** Why an error is a refusal, which the operator must learn of (cluster/refusals.ts). */
+export const errorReasons = ['unsupported', 'script', 'cross_slot', 'bucket_kind', 'too_large'] as const
+export type ErrorReason = (typeof errorReasons)[number]
+
 type ErrorRow = {
   readonly status: number
   /** The default outcome. The thrower can set another one. */
@@ -21,33 +25,39 @@ type ErrorRow = {
   readonly retryable: boolean
   /** The exit code of the command line for this error. */
   readonly exit: 1 | 2 | 3 | 4 | 5 | 6
+  /** The reason under which every protocol counts the error as a refusal. */
+  readonly refusal?: ErrorReason
+  /** The reason of an error that counts only over Redis, whose clients do not expect it. */
+  readonly redisRefusal?: ErrorReason
 }
 
-const row = (status: number, outcome: Outcome, retryable: boolean, exit: ErrorRow['exit']): ErrorRow => ({
-  status,
-  outcome,
-  retryable,
-  exit,
-})
+const row = (
+  status: number,
+  outcome: Outcome,
+  retryable: boolean,
+  exit: ErrorRow['exit'],
+  reasons?: Pick<ErrorRow, 'refusal' | 'redisRefusal'>,
+): ErrorRow => ({ status, outcome, retryable, exit, ...reasons })
 
 export const ErrorTable = {
   BAD_REQUEST: row(400, 'none', false, 2),
-  BAD_KEY: row(400, 'none', false, 2),
+  BAD_KEY: row(400, 'none', false, 2, { redisRefusal: 'too_large' }),
   BAD_BUCKET: row(400, 'none', false, 2),
   BAD_USER: row(400, 'none', false, 2),
   BAD_CONTEXT: row(400, 'none', false, 2),
   BAD_CURSOR: row(400, 'none', false, 2),
   BAD_QUORUM: row(400, 'none', false, 2),
-  BAD_TTL: row(400, 'none', false, 2),
+  BAD_TTL: row(400, 'none', false, 2, { redisRefusal: 'too_large' }),
   BAD_TIMEOUT: row(400, 'none', false, 2),
-  NEEDS_STRONG_BUCKET: row(400, 'none', false, 2),
-  NEEDS_MERGING_BUCKET: row(400, 'none', false, 2),
-  CROSS_SLOT: row(400, 'none', false, 2),
+  NEEDS_STRONG_BUCKET: row(400, 'none', false, 2, { redisRefusal: 'bucket_kind' }),
+  NEEDS_MERGING_BUCKET: row(400, 'none', false, 2, { redisRefusal: 'bucket_kind' }),
+  CROSS_SLOT: row(400, 'none', false, 2, { redisRefusal: 'cross_slot' }),
   BAD_HOST: row(400, 'none', false, 2),
   UNAUTHENTICATED: row(401, 'none', false, 2),
   FORBIDDEN: row(403, 'none', false, 2),
   NOT_FOUND: row(404, 'none', false, 3),
-  BUCKET_NOT_FOUND: row(404, 'none', false, 3),
+  // The bucket of `--redis-bucket` is missing, and the operator must choose its kind.
+  BUCKET_NOT_FOUND: row(404, 'none', false, 3, { redisRefusal: 'bucket_kind' }),
   USER_NOT_FOUND: row(404, 'none', false, 3),
   TOKEN_NOT_FOUND: row(404, 'none', false, 3),
   ROUTE_NOT_FOUND: row(404, 'none', false, 2),
@@ -57,22 +67,24 @@ export const ErrorTable = {
   CONFLICT: row(409, 'none', false, 4),
   WRONG_TYPE: row(409, 'none', false, 4),
   NOT_AN_INTEGER: row(409, 'none', false, 4),
-  INTEGER_OVERFLOW: row(409, 'none', false, 4),
+  // A counter of a merging bucket has fewer than 64 bits. An overflow of 64 bits gets the error of Redis.
+  INTEGER_OVERFLOW: row(409, 'none', false, 4, { redisRefusal: 'too_large' }),
   OUT_OF_BOUNDS: row(409, 'none', false, 4),
   PRECONDITION_FAILED: row(412, 'none', false, 4),
-  VALUE_TOO_LARGE: row(413, 'none', false, 2),
-  REQUEST_TOO_LARGE: row(413, 'none', false, 2),
-  RESPONSE_LIMIT: row(413, 'none', true, 1),
-  URI_TOO_LONG: row(414, 'none', false, 2),
+  VALUE_TOO_LARGE: row(413, 'none', false, 2, { refusal: 'too_large' }),
+  REQUEST_TOO_LARGE: row(413, 'none', false, 2, { refusal: 'too_large' }),
+  // The client library then asks for less at a time, and succeeds.
+  RESPONSE_LIMIT: row(413, 'none', true, 1, { redisRefusal: 'too_large' }),
+  URI_TOO_LONG: row(414, 'none', false, 2, { refusal: 'too_large' }),
   UNSUPPORTED_MEDIA_TYPE: row(415, 'none', false, 2),
   WRONG_STORE: row(421, 'none', true, 5),
   UNPROCESSABLE: row(422, 'none', false, 2),
   INVALID_VALUE: row(422, 'none', false, 2),
   IDEMPOTENCY_KEY_REUSED: row(422, 'none', false, 4),
   HAS_SIBLINGS: row(409, 'none', false, 4),
-  TOO_MANY_SIBLINGS: row(409, 'none', false, 4),
-  VERSION_SET_TOO_LARGE: row(413, 'none', false, 4),
-  TOO_MANY_BUCKETS: row(409, 'none', false, 4),
+  TOO_MANY_SIBLINGS: row(409, 'none', false, 4, { redisRefusal: 'bucket_kind' }),
+  VERSION_SET_TOO_LARGE: row(413, 'none', false, 4, { refusal: 'too_large' }),
+  TOO_MANY_BUCKETS: row(409, 'none', false, 4, { redisRefusal: 'too_large' }),
   TOO_MANY_WRITERS: row(429, 'none', true, 5),
   TOO_MANY_LOGINS: row(429, 'none', true, 5),
   OVERLOADED: row(503, 'none', true, 5),
@@ -231,6 +243,10 @@ export class SunwiseError extends Error {
     this.extra = options.extra
   }
 }
+
+/** Returns the reason under which every protocol counts an error. A BAD_KEY has `bytesMax` if it is too long. */
+export const refusalReasonOf = ({ code, extra }: Pick<SunwiseError, 'code' | 'extra'>): ErrorReason | undefined =>
+  code === 'BAD_KEY' && extra?.['bytesMax'] !== undefined ? 'too_large' : ErrorTable[code].refusal
 
 /** Returns the message for an error that a shard or another node reported by its code alone. */
 export function messageOf(code: ErrorCode): string {

@@ -95,7 +95,8 @@ function checkRange(options: ListRequestOptions): SunwiseError | undefined {
 
 export function checkKey(key: Uint8Array): SunwiseError | undefined {
   if (key.length >= 1 && key.length <= Limits.keyBytesMax) return undefined
-  return new SunwiseError('BAD_KEY', `Cannot use a key of ${key.length} bytes: it must have 1 to ${Limits.keyBytesMax}`)
+  const message = `Cannot use a key of ${key.length} bytes: it must have 1 to ${Limits.keyBytesMax}`
+  return new SunwiseError('BAD_KEY', message, { extra: key.length === 0 ? { bytesMin: 1 } : undefined })
 }
 
 /**

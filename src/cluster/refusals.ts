@@ -1,8 +1,8 @@
 /**
  * A **refusal** is a request that a single Redis would have served, but that Sunwise has refused or
- * dropped. Many applications ignore the error, so the operator must learn of it. This file imports
- * nothing, because the console uses it in the browser.
+ * dropped. Many applications ignore the error, so the operator must learn of it.
  */
+import { errorReasons } from '../base/errors.ts'
 
 /**
  *   unsupported  a command, an option or a subscription that Sunwise lacks
@@ -12,7 +12,7 @@
  *   too_large    a key, a value, a request or its work exceeds a limit
  *   dropped      a write that was not run, because its client had closed the connection, or its EXEC had ended
  */
-export const refusalReasons = ['unsupported', 'script', 'cross_slot', 'bucket_kind', 'too_large', 'dropped'] as const
+export const refusalReasons = [...errorReasons, 'dropped'] as const
 export type RefusalReason = (typeof refusalReasons)[number]
 
 /**

@@ -94,22 +94,6 @@ function resultOf(status: number): number {
   return status < 500 ? 1 : 2
 }
 
-type ErrorFacts = { readonly code: ErrorCode; readonly extra?: Readonly<Record<string, unknown>> | undefined }
-
-const tooLargeCodes: readonly ErrorCode[] = [
-  'VALUE_TOO_LARGE',
-  'VERSION_SET_TOO_LARGE',
-  'REQUEST_TOO_LARGE',
-  'URI_TOO_LONG',
-]
-
-/**
- * Returns whether an error counts as the refusal `too_large`. RESPONSE_LIMIT does not, because the
- * client library then asks for less at a time, and succeeds.
- */
-export const isSizeError = ({ code, extra }: ErrorFacts): boolean =>
-  tooLargeCodes.includes(code) || (code === 'BAD_KEY' && extra?.['bytesMax'] !== undefined)
-
 /**
  * Returns whether the error of a write counts as the refusal `dropped`: the store has aborted the
  * write, or asks a client that has gone to send it again.

@@ -13,6 +13,7 @@
  */
 
 import { ByteReader, ByteWriter, putU32, putU64 } from '../../base/bytes.ts'
+import { errorReasons } from '../../base/errors.ts'
 import { pooledBytes, pooledCopyOf } from '../../base/memory/byte-pool.ts'
 import { Limits, RedisLimits } from '../../config.ts'
 import type { Content } from '../versions/mutation.ts'
@@ -21,7 +22,7 @@ import { textOf } from './binary-text.ts'
 import { type Args, type DataCommand, hasArity } from './command.ts'
 import { dataCommands } from './data-commands.ts'
 import { Keyspace } from './keyspace.ts'
-import { Refusal, type Reply, type RespVersion, replyBytes, replyReasons, writeReply } from './reply.ts'
+import { Refusal, type Reply, type RespVersion, replyBytes, writeReply } from './reply.ts'
 
 export type CommandSequence = {
   readonly version: RespVersion
@@ -175,7 +176,7 @@ function refusalIn(bytes: Uint8Array): Refusal {
   const [text, name, feature] = textOf(bytes.subarray(1)).split('\r\n')
   return new Refusal(
     text!,
-    replyReasons.find((reason) => reason === name),
+    errorReasons.find((reason) => reason === name),
     feature || undefined,
   )
 }

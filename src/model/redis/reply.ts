@@ -3,6 +3,7 @@
  * (https://redis.io/docs/latest/develop/reference/protocol-spec/). All strings are binary text.
  */
 import type { ByteWriter } from '../../base/bytes.ts'
+import type { ErrorReason } from '../../base/errors.ts'
 
 type ReplyWriter = Pick<ByteWriter, 'u8' | 'u16' | 'rawText'> & { raw(bytes: Uint8Array): void }
 
@@ -34,10 +35,6 @@ export const setOf = (items: readonly Reply[]): TypedReply => ({ type: 'set', it
 export const ok = status('OK')
 export const nullArray: TypedReply = { type: 'nullArray' }
 
-/** The reasons of cluster/refusals.ts that a reply can have. */
-export const replyReasons = ['unsupported', 'script', 'cross_slot', 'bucket_kind', 'too_large'] as const
-export type ReplyReason = (typeof replyReasons)[number]
-
 /** A command's refusal. Handlers throw it. It does not extend `Error`, because a stack trace is expensive. */
 export class Refusal implements ErrorReply {
   readonly type = 'error'
@@ -46,12 +43,12 @@ export class Refusal implements ErrorReply {
    * Why the operator must learn of it. Undefined if a single Redis gives this error too, or if the
    * failure is transient.
    */
-  readonly reason: ReplyReason | undefined
+  readonly reason: ErrorReason | undefined
   /** Completes "Sunwise has no", if the reason is `unsupported`. It never quotes the client. */
   readonly feature: string | undefined
 
   /** `text` begins with a code, as in "ERR syntax error". */
-  constructor(text: string, reason?: ReplyReason, feature?: string) {
+  constructor(text: string, reason?: ErrorReason, feature?: string) {
     this.text = text
     this.reason = reason
     this.feature = feature

@@ -1,6 +1,6 @@
 /** Passes the requests of a bucket to the router of this thread. */
 
-import { type Outcome, SunwiseError } from '../../base/errors.ts'
+import { type Outcome, refusalReasonOf, SunwiseError } from '../../base/errors.ts'
 import { addAbortListener, removeAbortListener } from '../../client/api/abort-listeners.ts'
 import type { RequestLimits } from '../../client/api/back-pressure/time-limit.ts'
 import type { MaybePromise } from '../../client/api/maybe-async.ts'
@@ -39,7 +39,7 @@ import type {
   WriteRequestOptions,
 } from '../../model/requests.ts'
 import { clearTimeout, setImmediate, setTimeout } from '../../os/real-time.ts'
-import { Operation as Counted, isSizeError, operationNames } from '../../server/client-counters.ts'
+import { Operation as Counted, operationNames } from '../../server/client-counters.ts'
 import { parseContext } from '../../server/http/parsing/request-fields.ts'
 import { borrowedKeyBytes } from './borrowed-key.ts'
 import type { EmbeddedStore } from './embedded-store.ts'
@@ -232,8 +232,9 @@ export class LocalTransport implements Transport {
   }
 
   #countRefusal(operation: number, { name }: ResolvedBucket, error: SunwiseError): void {
-    if (!isSizeError(error)) return
-    this.embedded.counters.refusal({ reason: 'too_large', command: operationNames[operation]!, user: '', bucket: name })
+    const reason = refusalReasonOf(error)
+    if (reason === undefined) return
+    this.embedded.counters.refusal({ reason, command: operationNames[operation]!, user: '', bucket: name })
   }
 
   /**

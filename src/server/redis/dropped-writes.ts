@@ -1,32 +1,10 @@
 /** Counts the writes that did not run because their client had gone (cluster/refusals.ts). */
 import type { Args } from '../../model/redis/command.ts'
-import { Refusal, type Reply } from '../../model/redis/reply.ts'
-import { isDropError } from '../client-counters.ts'
+import { Refusal } from '../../model/redis/reply.ts'
 import { callOf, namesCommand } from './calls.ts'
 import type { Command, CommandCall, RedisClient } from './client.ts'
-import { typedNameOf } from './counted-refusals.ts'
-import { bucketNameOf, databaseCount, noDatabase } from './databases.ts'
-import { StoreRefusal } from './errors.ts'
-import { mayWrite } from './recorded-command.ts'
-
-/** The reply to a command that is not started. */
-export const abandoned = new Refusal('ERR the connection is closed')
-
-/** Returns whether a command has failed because its client had gone, or would have needed that client's retry. */
-export const wasDropped = (client: RedisClient, reply: Reply): boolean =>
-  reply === abandoned || (reply instanceof StoreRefusal && isDropError(reply.error, client.isGone || client.isLost))
-
-/** Counts a dropped command, unless it only reads, or its user could not have run it. */
-export function countDroppedWrite(client: RedisClient, command: Command, database = client.database, count = 1): void {
-  const { caller } = client
-  const bucket = bucketNameOf(client, database)
-  if (!mayWrite(command) || database === noDatabase || caller?.may('write', bucket) !== true) return
-  const name = typedNameOf(command.name)
-  client.server.services.counters.refusal(
-    { reason: 'dropped', command: name, user: caller.name, bucket: command.group === 'pubsub' ? '' : bucket },
-    count,
-  )
-}
+import { countDroppedWrite } from './counted-refusals.ts'
+import { databaseCount, noDatabase } from './databases.ts'
 
 /**
  * Follows the commands that a connection will never run, and counts their writes. Those of a

@@ -1,8 +1,6 @@
 /** Turns the errors of the store into Redis errors. Clients act on the first word. */
-import { noBytes } from '../../base/bytes.ts'
-import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
-import { checkKey } from '../../cluster/checks.ts'
-import { Refusal, type Reply, type ReplyReason } from '../../model/redis/reply.ts'
+import { type ErrorCode, type ErrorReason, ErrorTable, refusalReasonOf, SunwiseError } from '../../base/errors.ts'
+import { Refusal, type Reply } from '../../model/redis/reply.ts'
 
 export const crossSlot = new Refusal("CROSSSLOT Keys in request don't hash to the same slot", 'cross_slot')
 
@@ -28,29 +26,9 @@ const words: Readonly<Partial<Record<ErrorCode, string>>> = {
   RESPONSE_LIMIT: 'ERR',
 }
 
-/** The other errors are transient, or a single Redis gives them too. */
-const reasons: Readonly<Partial<Record<ErrorCode, ReplyReason>>> = {
-  CROSS_SLOT: 'cross_slot',
-  NEEDS_STRONG_BUCKET: 'bucket_kind',
-  NEEDS_MERGING_BUCKET: 'bucket_kind',
-  TOO_MANY_SIBLINGS: 'bucket_kind',
-  // The bucket of `--redis-bucket` is missing, and the operator must choose its kind.
-  BUCKET_NOT_FOUND: 'bucket_kind',
-  BAD_KEY: 'too_large',
-  BAD_TTL: 'too_large',
-  VALUE_TOO_LARGE: 'too_large',
-  VERSION_SET_TOO_LARGE: 'too_large',
-  REQUEST_TOO_LARGE: 'too_large',
-  RESPONSE_LIMIT: 'too_large',
-  TOO_MANY_BUCKETS: 'too_large',
-  // A counter of a merging bucket has fewer than 64 bits. An overflow of 64 bits gets the error of Redis.
-  INTEGER_OVERFLOW: 'too_large',
-}
-
-const emptyKey = checkKey(noBytes)!
-
-function reasonOf({ code, message }: SunwiseError): [reason: ReplyReason | undefined, feature?: string] {
-  return code === emptyKey.code && message.includes(emptyKey.message) ? ['unsupported', 'empty keys'] : [reasons[code]]
+function reasonOf(error: SunwiseError): [reason: ErrorReason | undefined, feature?: string] {
+  if (error.code === 'BAD_KEY' && error.extra?.['bytesMin'] !== undefined) return ['unsupported', 'empty keys']
+  return [refusalReasonOf(error) ?? ErrorTable[error.code].redisRefusal]
 }
 
 /**
@@ -66,8 +44,8 @@ function wordOf({ code, outcome, retryable }: SunwiseError): string {
  * Marks the error of a step before a command's first write as safe to retry, such as creating the
  * bucket or reading a key. Whatever the outcome of that step, the command has changed no key.
  */
-export const notWritten = ({ code, message, cause }: SunwiseError): SunwiseError =>
-  new SunwiseError(code, message, { outcome: 'none', cause })
+export const notWritten = ({ code, message, cause, extra }: SunwiseError): SunwiseError =>
+  new SunwiseError(code, message, { outcome: 'none', cause, extra })
 
 /**
  * Returns the reply of a command that only reads. Its request may have failed with an unknown

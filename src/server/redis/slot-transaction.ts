@@ -11,7 +11,7 @@ import { mayReturnValues } from '../../model/redis/command.ts'
 import { Refusal, type Reply } from '../../model/redis/reply.ts'
 import type { RedisClient } from './client.ts'
 import { type DataCall, type DataCommandGroup, isDataCall, nothingWatched } from './command-group.ts'
-import { countRefusedPart, isCounted } from './counted-refusals.ts'
+import { countPart } from './counted-refusals.ts'
 import { runInSlot } from './data-calls.ts'
 import { bucketNameOf } from './databases.ts'
 import { slotOf } from './slots.ts'
@@ -59,7 +59,7 @@ export function runSlotTransaction(client: RedisClient, group: SlotTransaction, 
   if (consistencyOf(client) === 'available') return done(bucketReplaced)
   runInSlot(client, group, (replies) => {
     if (replies instanceof Refusal) return done(replies)
-    for (const [at, reply] of replies.entries()) if (isCounted(reply)) countRefusedPart(client, group.calls[at]!, reply)
+    for (const [at, reply] of replies.entries()) countPart(client, group.calls[at]!, reply)
     done(replies)
   })
 }

@@ -57,7 +57,7 @@ test('HTTP refusals: an announced body counts only with credentials, and the pag
 })
 
 testEveryPath(
-  'HTTP refusals: each pipelined write that is dropped after a close counts once (slow)',
+  'HTTP refusals: the pipelined writes that are dropped after a close count as one (slow)',
   async (start) => {
     for (const close of ['end', 'reset']) {
       await using harness = await start()
@@ -88,14 +88,41 @@ testEveryPath(
       for (const respond of harness.router.held.splice(0)) respond()
       await until('the connection closes', () => harness.server.connections === 0)
       await until('the input is counted', () => harness.options.admission.buffers.used === 0)
-      const { 'dropped put default': puts = 0, 'dropped batch default': inBatch = 0, ...others } = refusals()
-      assert.ok(puts > 0, close)
-      assert.deepEqual(
-        [puts + harness.router.writes, inBatch, others],
-        [100, 2, { 'dropped delete default': 1 }],
-        close,
-      )
+      assert.deepEqual(refusals(), { 'dropped put default': 1 }, close)
     }
   },
   { tls: false },
 )
+
+test('HTTP refusals: the unread input of a closed connection counts once if it has a permitted write', async () => {
+  await using harness = await Harness.start()
+  const loginOf = (name: string, role: 'read' | 'admin'): string =>
+    `Authorization: Bearer ${harness.users.add(name, role).secret}\r\n`
+  const [ann, bob] = [loginOf('ann', 'admin'), loginOf('bob', 'read')]
+  const get = raw('GET /v1/kv/default/k', '', ann)
+  const remove = (login: string): string => raw('DELETE /v1/kv/default/k', '', login)
+  const cases: [unread: string, counted: Record<string, number>][] = [
+    [get.repeat(3), {}],
+    [remove(bob), {}],
+    [get + remove(ann).repeat(3), { 'dropped delete default ann': 1 }],
+    [get.repeat(700) + remove(ann), { 'dropped delete default ann': 1 }],
+    [raw('PUT http://localhost/v1/kv/default/k', 'v', ann), { 'dropped put default ann': 1 }],
+    [raw('POST /v1/batch/default', '[{"op":"delete","key":"k"}]', ann), { 'dropped batch default ann': 1 }],
+  ]
+  for (const [unread, counted] of cases) {
+    const refusals = refusalsIn(harness.counterMemory)
+    // A batch runs alone, so nothing behind it is parsed.
+    const text = raw('POST /v1/batch/default', '[{"op":"get","key":"k"}]', `${ann}Content-Type: application/json\r\n`)
+    const accepted = harness.nextSocket()
+    const { socket, tcp } = harness.connectWithTcp()
+    harness.router.holding = true
+    socket.on('error', () => {}).write(text + unread)
+    const served = await accepted
+    await until('all is read', () => harness.router.held.length > 0 && served.bytesRead === (text + unread).length)
+    tcp.resetAndDestroy()
+    await until('the server notices', () => served.closed)
+    for (const respond of harness.router.held.splice(0)) respond()
+    await until('the input is counted', () => harness.options.admission.buffers.used === 0)
+    assert.deepEqual(refusals(), counted, unread.slice(0, 40))
+  }
+})

@@ -2,6 +2,7 @@
 import type { RefusalKind, RefusalReason } from '../../../cluster/refusals.ts'
 import type { ReportedRefusals } from '../../../cluster/reports.ts'
 import { Limits, LoadLimits } from '../../../config.ts'
+import { operationNames } from '../../../server/client-counters.ts'
 import { capitalized, listOf } from '../status/problems.ts'
 
 /** A report may have a reason of a later release. */
@@ -45,9 +46,12 @@ const words: Readonly<Record<RefusalReason, (kind: Kind, nonAtomic: string | und
       'Otherwise, split the request or the script' +
       (nonAtomic === undefined ? '' : `. If it has over ${Limits.transactionOperationsMax} keys, and ${nonAtomic}`),
   }),
-  dropped: () => ({
+  dropped: ({ command }) => ({
     why: 'dropped after a close',
-    advice: 'Let the client read all its replies before it closes the connection, and split a long MULTI',
+    advice: operationNames.some((name) => name === command)
+      ? 'The HTTP client stopped waiting, and may have repeated the write on another node. ' +
+        'If the count keeps growing, find out why this node is slow, or give the client more time'
+      : 'Let the client read all its replies before it closes the connection, and split a long MULTI',
   }),
 }
 

@@ -176,7 +176,7 @@ export const metricTable = {
     ),
     refusedCommand(
       'sunwise_refused_requests_total',
-      'Requests that a single Redis would serve, but that were refused or dropped',
+      'Requests that a single Redis would serve, but that were refused or dropped. The dropped writes of an HTTP connection count as one',
       ([, totals], { reason }) => totals.find((total) => total.reason === reason)?.count,
       { reason: refusalReasons },
     ),

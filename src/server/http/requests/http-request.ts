@@ -17,7 +17,7 @@ import type { Requester } from '../../../model/requests.ts'
 import { trackBuffer } from '../../../os/response-buffers.ts'
 import { smallBufferBytes } from '../../admission.ts'
 import { smallRequestBytesMax } from '../../body-memory.ts'
-import { Counter, isDropError, isSizeError, Operation } from '../../client-counters.ts'
+import { Counter, Operation } from '../../client-counters.ts'
 import type { Connection } from '../../connection.ts'
 import type { RecordedRequest } from '../../load/load-format.ts'
 import { clientAddressOf } from '../../load/load-recorder.ts'
@@ -27,7 +27,7 @@ import { missingQuorum } from '../../services.ts'
 import type { HttpContext } from '../http-context.ts'
 import type { RequestFields } from '../parsing/request-fields.ts'
 import { noFields } from '../parsing/request-parser.ts'
-import { countRefusal, hasOperations } from '../refusals.ts'
+import { countError, countRefusal } from '../refusals.ts'
 import { errorOf, type ProblemFields, problemOf, problemType, retryAfterSeconds } from '../responses/problem.ts'
 import type { ResponseSource, StreamConnection } from '../responses/stream-connection.ts'
 
@@ -62,6 +62,8 @@ export type RequestConnection = Connection<PipelinedRequest> & {
   readonly keepAliveEnd: Buffer
   readonly remoteAddress: string | undefined
   refusedToken: { readonly authorization: string; readonly error: SunwiseError } | undefined
+  /** Whether the connection has counted as the refusal `dropped`. */
+  hasDroppedWrite: boolean
   isClosing(): boolean
   refuse(code: ErrorCode, detail: string, requestId?: string): void
   /** Sends the output, which ends with the head of a chunked response, and returns the stream for its body. */
@@ -166,6 +168,11 @@ export abstract class HttpRequest implements RecordedRequest {
 
   readsAt(index: number): boolean {
     return this.keys?.readsAt(index) ?? this.safe
+  }
+
+  get onlyReads(): boolean {
+    for (let index = 0; index < this.keyCount; index++) if (!this.readsAt(index)) return false
+    return true
   }
 
   get extraMs(): number {
@@ -348,8 +355,7 @@ export abstract class HttpRequest implements RecordedRequest {
     headers.push('Content-Type', problemType)
     if (retryAfter > 0) headers.push('Retry-After', String(retryAfter))
     this.httpContext.counters.error(code)
-    if (isSizeError({ code, extra })) countRefusal(this, 'too_large')
-    else if (isDropError({ code, outcome }, this.gone)) this.#countDropped()
+    countError(this, { code, outcome, extra }, this.#hasPendingWrite)
     this.respond(status, headers, Buffer.from(JSON.stringify(problem)))
   }
 
@@ -381,16 +387,13 @@ export abstract class HttpRequest implements RecordedRequest {
 
   /** Like `abandon`, for a request that has not run. */
   drop(): void {
-    this.#countDropped()
+    if (this.#hasPendingWrite) countRefusal(this, 'dropped')
     this.abandon()
   }
 
-  #countDropped(): void {
-    if (this.over) return
-    let writes = 0
-    if (!hasOperations(this)) writes = 1
-    else for (let index = 0; index < this.keyCount; index++) if (!this.readsAt(index)) writes++
-    countRefusal(this, 'dropped', writes)
+  /** A batch whose operations are not known yet may write. */
+  get #hasPendingWrite(): boolean {
+    return !this.over && !this.safe && (this.keyCount === 0 || !this.onlyReads)
   }
 
   /**

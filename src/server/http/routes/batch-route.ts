@@ -15,10 +15,10 @@ import type { DataOperation, DataOperationResult, TransactOperation } from '../.
 import { discardValues } from '../../../os/response-buffers.ts'
 import { settled } from '../../../os/settled.ts'
 import type { Caller } from '../../auth/caller.ts'
-import { isDropError, isSizeError, Operation } from '../../client-counters.ts'
+import { Operation } from '../../client-counters.ts'
 import type { HttpContext } from '../http-context.ts'
 import { acceptsLines, mediaTypeOf } from '../parsing/request-fields.ts'
-import { countRefusal } from '../refusals.ts'
+import { countError } from '../refusals.ts'
 import { authorize, forbidden, withCaller } from '../requests/access.ts'
 import { type BulkRequest, runBulk } from '../requests/bulk-request.ts'
 import { type HttpRequest, OperationKeys, slowClientsDetail } from '../requests/http-request.ts'
@@ -141,11 +141,7 @@ export function beginBatch(request: HttpRequest, segment: string, query: Readonl
     let next = 0
     // A refused operation may have no valid `op`. It gets `get`, which the response does not show.
     const all = errors.map((error): SentResult => (error === undefined ? results[next++]! : { op: 'get', error }))
-    for (const result of all) {
-      if (!('error' in result)) continue
-      if (isSizeError(result.error)) countRefusal(request, 'too_large')
-      else if (result.op !== 'get' && isDropError(result.error, request.gone)) countRefusal(request, 'dropped')
-    }
+    for (const result of all) if ('error' in result) countError(request, result.error, result.op !== 'get')
     writeResults(request, outLines ? 'lines' : 'array', query.receipt, all)
   })
 

@@ -15,7 +15,7 @@ import type { ResolvedBucket } from '../../../model/requests.ts'
 import { checkStillAllowed } from '../calls.ts'
 import type { CommandCall, RedisClient, ServerCommand, Watched } from '../client.ts'
 import { isDataCall } from '../command-group.ts'
-import { countRefusal, isCounted } from '../counted-refusals.ts'
+import { countRefusal } from '../counted-refusals.ts'
 import { bucketNameOf, ensureBucket, findBucket } from '../databases.ts'
 import { crossSlot } from '../errors.ts'
 import { needsOneOrder } from '../merging-keyspace.ts'
@@ -148,7 +148,7 @@ function publishInOrder(client: RedisClient, messages: readonly Args[]): Promise
     for (const args of messages) {
       const call = { command: client.server.commands.get(args[0]!)!, args, keys: [] }
       const reply = await inTurn(client, () => new Promise<Reply>((resolve) => serve(client, call, resolve)))
-      if (isCounted(reply)) countRefusal(client, call.command.name, reply)
+      if (reply instanceof Refusal) countRefusal(client, call.command.name, reply)
     }
   }
   published.set(client, publish())

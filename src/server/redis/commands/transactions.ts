@@ -22,10 +22,10 @@ import type { ReadResponse } from '../../../model/requests.ts'
 import { settled } from '../../../os/settled.ts'
 import type { CommandCall, QueuedTransaction, RedisClient, ServerCommand, Watched } from '../client.ts'
 import { isDataCall } from '../command-group.ts'
-import { countRefusal, countRefusedPart, isCounted, typedNameOf } from '../counted-refusals.ts'
+import { abandoned, countPart, countRefusal, typedNameOf, wasDropped } from '../counted-refusals.ts'
 import { runInSlot } from '../data-calls.ts'
 import { afterFailedSelect, bucketNameOf, checkAllowsNonAtomic, databaseOf, findBucket } from '../databases.ts'
-import { abandoned, countDroppedWrite, DroppedCommands, wasDropped } from '../dropped-writes.ts'
+import { DroppedCommands } from '../dropped-writes.ts'
 import { crossSlot, refusalOf, replyOfRead, StoreRefusal } from '../errors.ts'
 import { ExecSignal } from '../exec-signal.ts'
 import { needsOneOrder } from '../merging-keyspace.ts'
@@ -297,8 +297,7 @@ async function runInOrder(
       if (!known.has(call)) await lasting.caughtUp()
       const reply = known.has(call) ? known.get(call)! : await inTurn(client, () => run(call))
       if (call.command.name === 'select') database = databaseOf(call.args[1]!)
-      if (reply === tooLate || wasDropped(client, reply)) countDroppedWrite(client, call.command, database)
-      else if (isCounted(reply)) countRefusedPart(client, call, reply)
+      countPart(client, call, reply === tooLate ? abandoned : reply, database)
       if (client.isGone || client.isLost) replies.length = 0
       bytes += replyBytes(reply)
       replies.push(mayWrite(call.command) ? reply : replyOfRead(reply))
