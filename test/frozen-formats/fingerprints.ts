@@ -2,7 +2,8 @@
  * Describes the formats of this checkout as fingerprints, one per line: `KIND HASH LABEL`.
  *
  *   shape    a codec's version and its whole declaration, with the fields that no vector uses
- *   code     one entry of a table of kinds or flags, or the key of a catalog row
+ *   code     one entry of a table of kinds or flags, the key of a catalog row, or a Redis data
+ *            command after cluster version 1
  *   vector   one line of a snapshot, or the numbers and texts of one golden test
  *   file     a stored directory or backup
  *
@@ -18,6 +19,8 @@ import { pathToFileURL } from 'node:url'
 import type { GenericSchema } from 'valibot'
 import type { Codec } from '../../src/base/codec.ts'
 import { backupVersion, headerShape, trailerShape } from '../../src/cli/backup/backup-format.ts'
+import type { DataCommand } from '../../src/model/redis/command.ts'
+import { dataCommands } from '../../src/model/redis/data-commands.ts'
 import { codeTables, goldenFiles, goldenTitle, snapshotFiles } from './format-lists.ts'
 
 const root = join(import.meta.dirname, '..', '..')
@@ -113,10 +116,15 @@ function ofSnapshot(path: string): string[] {
   )
 }
 
+export function commandFingerprint({ name, since }: DataCommand): string {
+  return fingerprint('code', [name, since], `the Redis command ${name} of cluster version ${since}`)
+}
+
 export async function fingerprints(): Promise<string[]> {
   const all = [fingerprint('shape', structureOf([backupVersion, headerShape, trailerShape]), 'the JSON of a backup')]
   for (const path of find('src/**/*.ts')) all.push(...(await ofSource(path)))
   for (const [path, names] of Object.entries(codeTables)) all.push(...(await ofTables(path, names)))
+  for (const command of dataCommands.values()) if (command.since !== undefined) all.push(commandFingerprint(command))
   for (const path of find('test/stored-formats/version-*/*'))
     all.push(fingerprint('file', readFileSync(join(root, path)), path))
   return [...all, ...goldenFiles.flatMap(ofGoldenTests), ...snapshotFiles.flatMap(ofSnapshot)]

@@ -44,6 +44,8 @@ export type Declaration = {
   readonly syntax: string
   /** One sentence for the reference page. An optional second sentence says what differs from Redis. */
   readonly summary: string
+  /** The first cluster version with this data command, if not 1. Its name travels to leaders, which must know it. */
+  readonly since?: number
 }
 
 /**

@@ -8,7 +8,7 @@ import { toBytes } from '../../model/redis/binary-text.ts'
 import { type Args, hasArity, keysOf } from '../../model/redis/command.ts'
 import { Refusal } from '../../model/redis/reply.ts'
 import type { Command, CommandCall, RedisClient } from './client.ts'
-import { findMissing, type MissingCommand, unsupportedRefusalOf } from './commands/unsupported.ts'
+import { findMissing, type MissingCommand, unsupportedRefusalOf, versionRefusal } from './commands/unsupported.ts'
 import { afterFailedSelect, bucketNameOf, noDatabase } from './databases.ts'
 import { refusalOf } from './errors.ts'
 
@@ -25,7 +25,8 @@ export function callOf(client: RedisClient, args: Args): CommandCall | Refusal {
   if (command instanceof Refusal) return client.caller === undefined ? noLogin : command
   if (!hasArity(command, args)) return wrongArity(command.name)
   const keys = keysOf(command, args)
-  return permissionRefusal(client, command) ?? longKeyRefusal(keys) ?? { command, args, keys }
+  const refusal = permissionRefusal(client, command) ?? versionRefusal(command, client.server.services.clusterVersion())
+  return refusal ?? longKeyRefusal(keys) ?? { command, args, keys }
 }
 
 /** Returns whether the arguments begin with the name of a command of Redis, supported or not. */

@@ -12,21 +12,8 @@ export const summarizing = (entry: CommandEntry): CommandEntry => ({ ...entry, n
 /** Returns the commands of a group. Without `keys`, the first argument is the only key. */
 export function commandsOf(group: CommandGroup, entries: readonly CommandEntry[]): readonly DataCommand[] {
   return entries.map((entry) => {
-    const { name, arity, role, keys = oneKey, syntax, summary, run, acrossSlots, needs, returnsValues, merging } = entry
-    return {
-      name,
-      group,
-      arity,
-      role,
-      keys,
-      syntax,
-      summary,
-      run,
-      neverGrows: entry.neverGrows ?? role === 'read',
-      ...(acrossSlots && { acrossSlots }),
-      ...(needs && { needs }),
-      ...(returnsValues && { returnsValues }),
-      ...(merging && { merging }),
-    }
+    const { name, arity, role, keys = oneKey, syntax, summary, run, neverGrows = role === 'read', ...others } = entry
+    // The common fields come first and in one order, so that V8 gives most commands the same shape.
+    return { name, group, arity, role, keys, syntax, summary, run, neverGrows, ...others }
   })
 }

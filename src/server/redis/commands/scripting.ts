@@ -83,7 +83,9 @@ function scriptCallOf(client: RedisClient, args: Args): ScriptCall {
   const writeAccess = caller?.may('write', bucketNameOf(client)) ? 'write' : 'forbidden'
   const access = isReadOnly || script.writes === false ? 'read' : writeAccess
   // Channels belong to no bucket, so publishing needs the right to write to the whole store.
-  return { script, keys, args: rest.slice(keyCount), access, lacksChannels: caller?.may('write') !== true }
+  const lacksChannels = caller?.may('write') !== true
+  const clusterVersion = server.services.clusterVersion()
+  return { script, keys, args: rest.slice(keyCount), access, lacksChannels, clusterVersion }
 }
 
 const limiterAdvice = 'A rate limiter can use INCR and EXPIRE here instead, or in Node the adapter sunwise/rate-limit'

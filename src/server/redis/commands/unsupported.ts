@@ -2,6 +2,8 @@
  * Lists the Redis commands that Sunwise does not support, so that their error can name the missing
  * feature instead of saying "unknown command".
  */
+import { needsVersion } from '../../../cluster/cluster-version.ts'
+import type { Declaration } from '../../../model/redis/command.ts'
 import { Refusal } from '../../../model/redis/reply.ts'
 
 type CommandsByFeature = Readonly<Record<string, readonly string[]>>
@@ -94,4 +96,10 @@ export function unsupportedRefusalOf(name: string, subcommand: string | undefine
   if (missing === undefined || unknown.has(name)) return undefined
   const { reason, feature } = missing
   return new Refusal(`ERR '${missing.name}' is not supported: Sunwise has no ${feature}`, reason, feature)
+}
+
+/** Refuses a command that the active cluster version does not have, because another node may not know it. */
+export function versionRefusal({ name, since }: Declaration, active = 1): Refusal | undefined {
+  if (since === undefined || since <= active) return undefined
+  return new Refusal(`ERR Cannot run ${name.toUpperCase()}: ${needsVersion(since)}`)
 }

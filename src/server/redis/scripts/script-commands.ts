@@ -7,7 +7,7 @@ import { type Args, hasArity, keysOf } from '../../../model/redis/command.ts'
 import { dataCommands } from '../../../model/redis/data-commands.ts'
 import type { Keyspace } from '../../../model/redis/keyspace.ts'
 import { Refusal, type Reply, status } from '../../../model/redis/reply.ts'
-import { findMissing } from '../commands/unsupported.ts'
+import { findMissing, versionRefusal } from '../commands/unsupported.ts'
 import { quoted } from './script.ts'
 import type { RefusedCommands, ScriptCall } from './task.ts'
 
@@ -84,7 +84,8 @@ export class ScriptCommands {
     const command = dataCommands.get(name)
     if (command === undefined) return this.#callWithoutKeys(name, args)
     if (!hasArity(command, args)) return wrongArity(args)
-    const refusal = command.role === 'write' ? this.#writeRefusal(args) : undefined
+    const writeRefusal = command.role === 'write' ? this.#writeRefusal(args) : undefined
+    const refusal = writeRefusal ?? versionRefusal(command, this.#script.clusterVersion)
     if (refusal !== undefined) return refusal
     const missing = keysOf(command, args).filter((key) => !this.#copy.has(key))
     if (missing.length > 0) throw new MissingKeys(missing)

@@ -23,6 +23,8 @@ export type ScriptCall = {
    * may not publish.
    */
   readonly lacksChannels?: boolean
+  /** The active cluster version, which limits the commands that the script may call. Default: 1. */
+  readonly clusterVersion?: number
 }
 
 /**
