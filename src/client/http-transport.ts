@@ -45,10 +45,7 @@ const accepted = {
 } as const
 const noHeaders: CallHeaders = Object.freeze({})
 const bytesHeaders: CallHeaders = Object.freeze({ 'content-type': 'application/octet-stream' })
-const jsonHeaders: CallHeaders = Object.freeze({
-  'content-type': 'application/json',
-  accept: 'application/json',
-})
+const jsonHeaders: CallHeaders = Object.freeze({ 'content-type': 'application/json', accept: 'application/json' })
 
 export class HttpTransport implements Transport {
   readonly #sender: HttpSender
@@ -199,11 +196,8 @@ export class HttpTransport implements Transport {
 
   async list(request: PageRequest): Promise<Page> {
     const { prefix, values, counts } = request
-    const query = queryOf(
-      counts ? 'count' : 'list',
-      { ...request, prefix: prefix?.length ? prefix : undefined, values: values || undefined },
-      '',
-    )
+    const given = { ...request, prefix: prefix?.length ? prefix : undefined, values: values || undefined }
+    const query = queryOf(counts ? 'count' : 'list', given, '')
     const response = await this.#call({
       method: 'GET',
       path: `/v1/${counts ? 'count' : 'kv'}/${bucketSegment(this.#name)}${query.replace('&', '?')}`,
@@ -278,10 +272,8 @@ export class HttpTransport implements Transport {
 const unknownBound = /^The query parameter '[gl]te?64' is not supported/
 
 function tooOldTo(action: string, { code }: SunwiseError): SunwiseError {
-  return new SunwiseError(
-    code,
-    `The server is too old to ${action}; update all nodes, and run "sunwise cluster upgrade"`,
-  )
+  const advice = 'update all nodes, and run "sunwise cluster upgrade"'
+  return new SunwiseError(code, `The server is too old to ${action}; ${advice}`)
 }
 
 function bodyHeadersOf(op: WriteKind, { contentType }: WriteRequest): CallHeaders {

@@ -30,8 +30,8 @@ const formats: Partial<Record<RequestOption['type'], Format>> = {
 }
 
 /** The other options come from the attempt, the number of the write, and the operand. */
-const isFromRequest = ({ type }: RequestOption): boolean =>
-  type !== 'timeout' && type !== 'identity' && type !== 'counter'
+const isFromRequest = ({ name, type }: RequestOption): boolean =>
+  name !== 'timeoutMs' && type !== 'identity' && type !== 'counter'
 
 const parametersByRoute = Map.groupBy(
   optionsIn('routes')

@@ -2,7 +2,8 @@
  * Declares each option of a request once, in a table. These parts derive from the table: the
  * library's checks, the queries and JSON operations that the client sends, the server's parsers for
  * both, and the OpenAPI document. The texts of that document are in
- * server/http/schemas/option-descriptions.ts.
+ * server/http/schemas/option-descriptions.ts. Hot paths copy options by name, because a loop over
+ * the table is slower. Each such copy has the type `WithAll`, so it cannot forget a new option.
  */
 import type { WriteMutationKind } from './versions/mutation.ts'
 
@@ -111,6 +112,20 @@ export type OptionNameIn<Of extends Column, Entry = string> = {
       : never
     : never
 }[OptionName]
+
+/** The options of a call, without those that the library acts on before it makes a request. */
+export type CallOption<Call> = Exclude<OptionNameIn<'calls', Call>, 'onDegraded' | 'onReady' | 'ifUnchanged'>
+
+/** The options of a route, from its query or its headers, without those that only HTTP has. */
+export type RouteOption<Call> = Exclude<CallOption<Call> | OptionNameIn<'routes', Call>, 'signal' | 'key64' | 'receipt'>
+
+/** The options that make up the identity of a write. */
+export type IdentityOption = 'writeId' | 'sequence' | 'openFrom' | 'issuedAtMs' | 'isRepeat'
+
+/** A `Target` that declares and sets each of `Names`, even if to undefined. Other code handles `Except`. */
+export type WithAll<Target, Names extends OptionName, Except extends OptionName = never> = Target & {
+  readonly [Name in Exclude<Names, Except>]: Name extends keyof Target ? Target[Name] : never
+}
 
 /** A row of the table with its names. */
 export type RequestOption<Name extends OptionName = OptionName> = Omit<OptionRow, 'type'> & {

@@ -11,6 +11,7 @@ import { copyOf } from '../../base/bytes.ts'
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { checkIdempotencyKey } from '../../model/idempotency-key.ts'
+import type { CallOption, WithAll } from '../../model/request-options.ts'
 import { writeKinds } from '../../model/write-kinds.ts'
 import { type InternalBucketOptions, ownQueues } from './back-pressure/own-queues.ts'
 import { QueuedTransport } from './back-pressure/queued-transport.ts'
@@ -108,6 +109,7 @@ import {
   ownOptionsOf,
   type Page,
   StoreOperation,
+  type TransactionRequest,
   type Transport,
   unchanged,
   type WriteKind,
@@ -126,6 +128,10 @@ export type StoreState<Own extends Transport = Transport> = {
   readonly updates: Updates
   readonly queues: StoreQueues
 }
+
+/** `getMany` is a batch that takes the options of `get`. */
+type BatchCopy = WithAll<BatchOptions, CallOption<'batch' | 'get'>, 'timeoutMs'>
+type PutCopy = WithAll<WriteRequest, CallOption<'batch'> & CallOption<'put'>, 'timeoutMs'>
 
 // The methods for one key are not `async`, which would add a promise to every call.
 export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements Bucket<Content, Input> {
@@ -165,7 +171,7 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
       if (options.onDegraded === undefined && this.#schema === undefined && runs.length === 0) {
         return this.#transport.get(own, options, entryOf) as Promise<Entry<Content> | undefined>
       }
-      return this.#getChecked(own, options, degradedReporterOf(options), runs)
+      return this.#getChecked(own, options, runs) as Promise<Entry<Content> | undefined>
     } catch (error) {
       return Promise.reject(error)
     }
@@ -325,14 +331,9 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     if (!Array.isArray(operations)) throw new SunwiseError('BAD_REQUEST', 'The operations of a batch are not an array')
     const results = await this.#transport.keepOpen((transport) =>
       andThen(this.#checkedOperations(operations, options), (checked) => {
+        const limits = { ...options, needsAllResults }
         const operationAt = (index: number, isDelayed?: boolean) => operationOf(checked[index]!, isDelayed)
-        return this.#runBatch(
-          transport,
-          checked.length,
-          operationAt,
-          { ...options, needsAllResults },
-          resultOfOperation,
-        )
+        return this.#runBatch(transport, checked.length, operationAt, limits, resultOfOperation)
       }),
     )
     if (this.#schema === undefined) return results
@@ -583,7 +584,8 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
       ...conditions,
       ...operations.map((operation, index) => ({ kind: 'operation', index, operation: operationOf(operation) })),
     ]
-    const request = { timeoutMs, signal, idempotencyKey: checkIdempotencyKey(options.idempotencyKey) }
+    const idempotencyKey = checkIdempotencyKey(options.idempotencyKey)
+    const request: WithAll<TransactionRequest, CallOption<'transaction'>> = { timeoutMs, signal, idempotencyKey }
     const sent = parts.map(({ operation }) => operation)
     this.#recordWrites(sent)
     const results = await transport.transaction(sent, request).catch((error: unknown) => {
@@ -594,12 +596,8 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     )
   }
 
-  async #getChecked(
-    key: Key,
-    options: GetOptions,
-    report: (found: FoundValues) => void,
-    runs: readonly SeparateCalls[],
-  ): Promise<Entry<Content> | undefined> {
+  async #getChecked(key: Key, options: GetOptions, runs: readonly SeparateCalls[]): Promise<Entry | undefined> {
+    const report = degradedReporterOf(options)
     const found = await this.#transport.get(key, options, unchanged)
     report(found)
     for (const run of runs) run.recordRead(key, found)
@@ -653,7 +651,7 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     })
   }
 
-  #limitsOf({ timeoutMs = this.#transport.timeoutMs, signal }: CallOptions): CallLimits {
+  #limitsOf({ timeoutMs = this.#transport.timeoutMs, signal }: CallOptions): WithAll<CallLimits, keyof CallOptions> {
     return { calledAtMs: nowFor(timeoutMs), timeoutMs, signal, isUrgent: this.#transport.isUrgent }
   }
 
@@ -672,10 +670,10 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
       operationAt,
       send: (operations, limit) => {
         this.#recordWrites(operations)
-        return transport.batch(operations, { r, w, durability, signal, ...limit })
+        return transport.batch(operations, { r, w, durability, signal, ...limit } satisfies BatchCopy)
       },
       sendAlone: async ({ key, value, write }, limit) => {
-        const request = { ...write, w, durability, signal, ...limit }
+        const request = { ...write, w, durability, signal, ...limit } satisfies PutCopy
         this.#recordWrite(key)
         return { op: 'put', response: await transport.write('put', key, value, request, unchanged) }
       },

@@ -5,6 +5,7 @@
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
+import type { CallOption, WithAll } from '../../model/request-options.ts'
 import { limitOf, nowFor, type RequestLimits } from './back-pressure/time-limit.ts'
 import { checkTimeout, degradedReporterOf, keysMaxOf } from './option-checks.ts'
 import type { ListOptions } from './store.ts'
@@ -51,12 +52,15 @@ export class TimeLimit {
   }
 }
 
+/** `clear` passes its other options to its batches. */
+type PageOption = CallOption<'list' | 'count'> | Exclude<CallOption<'clear'>, CallOption<'batch'>>
+
 export class ListPages {
   /** Where the next page starts. */
   cursor: Page['cursor']
   readonly #transport: Pick<Transport, 'list'>
   /** Has all fields of a request, because replacing one in a copy is much faster than adding it. */
-  readonly #request: PageRequest
+  readonly #request: WithAll<PageRequest, PageOption, 'timeoutMs' | 'all'>
   readonly #report: (page: Page) => void
   #keysLeft: number
   /** The size of a page adapts to the size of the values, to bound the memory. */
@@ -110,12 +114,8 @@ export class ListPages {
 
   /** Returns the number of the remaining keys. Each request has the whole time limit. */
   async count(timeoutMs: number | undefined): Promise<number> {
-    const request = {
-      ...this.#request,
-      counts: true,
-      limit: Limits.countPageKeys,
-      ...new TimeLimit(timeoutMs).forRequest(),
-    }
+    const time = new TimeLimit(timeoutMs).forRequest()
+    const request = { ...this.#request, counts: true, limit: Limits.countPageKeys, ...time }
     let count = 0
     do {
       const page = await this.#transport.list({ ...request, cursor: this.cursor })

@@ -2,6 +2,7 @@
 import { copyOf } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { checkIdempotencyKey } from '../../model/idempotency-key.ts'
+import type { CallOption, IdentityOption, OptionNameIn, WithAll } from '../../model/request-options.ts'
 import { DefaultType } from '../../model/versions/content-types.ts'
 import { safeSuffix } from '../../model/versions/counter.ts'
 import { incrementOperand } from '../../model/write-kinds.ts'
@@ -9,14 +10,16 @@ import { conditionOf } from './conditions.ts'
 import { checkOperation } from './option-checks.ts'
 import type { BatchOperation, IncrementOptions, Key, PutOptions } from './store.ts'
 import { ownKeyOf } from './to-bytes.ts'
-import { noOptions, StoreOperation, type WriteRequest } from './transport.ts'
+import { noOptions, StoreOperation, type WriteKind, type WriteRequest } from './transport.ts'
 import { contentTypeOf, encodeValue } from './value-encoding.ts'
+
+type WriteOption = CallOption<WriteKind> | Exclude<OptionNameIn<'operations'>, IdentityOption>
 
 /** `contentType` applies if `options` has none. */
 export function writeRequestOf(options: PutOptions & { readonly key?: Key }, contentType?: string): WriteRequest {
   if (options === noOptions && contentType === undefined) return noOptions
   const { ifMatch, ifNoneMatch } = conditionOf(options)
-  const request: WriteRequest = {
+  const request: WithAll<WriteRequest, WriteOption, 'by' | 'min' | 'max'> = {
     timeoutMs: options.timeoutMs,
     signal: options.signal,
     w: options.w,
@@ -63,10 +66,8 @@ export function operandOf(by: number | undefined, { min, max }: IncrementOptions
 /** Returns the operand of an edit, which the server checks. @throws BAD_REQUEST */
 export function jsonOf(changes: object): Uint8Array {
   if (contentTypeOf(changes) === DefaultType.json) return encodeValue(changes)
-  throw new SunwiseError(
-    'BAD_REQUEST',
-    "The changes of an edit are not an object; expected one such as { add: ['red'] }",
-  )
+  const message = "The changes of an edit are not an object; expected one such as { add: ['red'] }"
+  throw new SunwiseError('BAD_REQUEST', message)
 }
 
 /** @throws BAD_REQUEST */

@@ -10,28 +10,16 @@ import { editParts, writeKindNames } from '../../model/write-kinds.ts'
 import { guardsOfClear, guardsOfRange, guardsOfWrite, requireCondition } from './conditions.ts'
 import type {
   BatchOperation,
-  BatchOptions,
+  Bucket,
   BucketInfo,
   BucketOptions,
   BucketProperties,
   CallOptions,
   Check,
-  ClearOptions,
-  CountOptions,
-  DeleteOptions,
-  EditOptions,
   GetOptions,
-  IncrementOptions,
   ListOptions,
-  ListPageOptions,
-  PutOptions,
-  ResolveOptions,
-  TouchOptions,
   TransactionIncrementOptions,
-  TransactionOptions,
-  UpdateOptions,
   ValueOptions,
-  WatchOptions,
 } from './store.ts'
 import type { Page } from './transport.ts'
 
@@ -54,37 +42,39 @@ const rangeValidatorOf = <Options>(known: Record<keyof Options, true>, guards = 
 const writeValidatorOf = <Options>(known: Record<keyof Options, true>) =>
   new OptionValidator<Options>(known, elsewhere, 'BAD_REQUEST', guardsOfWrite, mayBeEmpty)
 
+const limits = { timeoutMs: true, signal: true } as const
+const expiry = { ttlMs: true, expiresAtMs: true } as const
+
+/** The last parameter of a method. */
+type OptionsOf<Method extends Exclude<keyof Bucket, 'name'>> =
+  Required<Parameters<Bucket[Method]>> extends [...unknown[], infer Last] ? Last : never
+
 /** The validator of the options of each call. */
 export const optionsOf = {
-  get: new OptionValidator<GetOptions>(namesOf('get'), elsewhere),
-  put: writeValidatorOf<PutOptions>(namesOf('put')),
-  delete: writeValidatorOf<DeleteOptions>(namesOf('delete')),
-  update: new OptionValidator<UpdateOptions>(namesOf('update'), elsewhere),
-  resolve: new OptionValidator<ResolveOptions>(namesOf('resolve'), elsewhere),
-  batch: new OptionValidator<BatchOptions>(namesOf('batch'), elsewhere),
-  touch: writeValidatorOf<TouchOptions>(namesOf('touch')),
-  increment: writeValidatorOf<IncrementOptions>(namesOf('increment')),
-  edit: new OptionValidator<EditOptions>(namesOf('edit'), elsewhere),
-  transaction: writeValidatorOf<TransactionOptions>(namesOf('transaction')),
-  transactionFunction: new OptionValidator<CallOptions>({ timeoutMs: true, signal: true }, elsewhere),
-  putInTransaction: new OptionValidator<ValueOptions>({ ttlMs: true, expiresAtMs: true, contentType: true }, elsewhere),
-  incrementInTransaction: writeValidatorOf<TransactionIncrementOptions>({
-    ttlMs: true,
-    expiresAtMs: true,
-    min: true,
-    max: true,
-  }),
-  clear: rangeValidatorOf<ClearOptions>(namesOf('clear'), guardsOfClear),
-  watch: rangeValidatorOf<WatchOptions>(namesOf('watch')),
-  list: rangeValidatorOf<ListOptions>(namesOf('list')),
-  listPage: rangeValidatorOf<ListPageOptions>({ ...namesOf('list'), cursor: true }),
-  count: rangeValidatorOf<CountOptions>(namesOf('count')),
+  get: new OptionValidator<OptionsOf<'get'>>(namesOf('get'), elsewhere),
+  put: writeValidatorOf<OptionsOf<'put'>>(namesOf('put')),
+  delete: writeValidatorOf<OptionsOf<'delete'>>(namesOf('delete')),
+  update: new OptionValidator<OptionsOf<'update'>>(namesOf('update'), elsewhere),
+  resolve: new OptionValidator<OptionsOf<'resolve'>>(namesOf('resolve'), elsewhere),
+  batch: new OptionValidator<OptionsOf<'batch'>>(namesOf('batch'), elsewhere),
+  touch: writeValidatorOf<OptionsOf<'touch'>>(namesOf('touch')),
+  increment: writeValidatorOf<OptionsOf<'increment'>>(namesOf('increment')),
+  edit: new OptionValidator<OptionsOf<'edit'>>(namesOf('edit'), elsewhere),
+  transaction: writeValidatorOf<OptionsOf<'transaction'>>(namesOf('transaction')),
+  transactionFunction: new OptionValidator<CallOptions>(limits, elsewhere),
+  putInTransaction: new OptionValidator<ValueOptions>({ ...expiry, contentType: true }, elsewhere),
+  incrementInTransaction: writeValidatorOf<TransactionIncrementOptions>({ ...expiry, min: true, max: true }),
+  clear: rangeValidatorOf<OptionsOf<'clear'>>(namesOf('clear'), guardsOfClear),
+  watch: rangeValidatorOf<OptionsOf<'watch'>>(namesOf('watch')),
+  list: rangeValidatorOf<OptionsOf<'list'>>(namesOf('list')),
+  listPage: rangeValidatorOf<OptionsOf<'listPage'>>({ ...namesOf('list'), cursor: true }),
+  count: rangeValidatorOf<OptionsOf<'count'>>(namesOf('count')),
   bucket: new OptionValidator<BucketOptions>({ schema: true }, { validator: 'schema' }),
   putBucket: new OptionValidator<BucketOptions & CallOptions>(
-    { schema: true, timeoutMs: true, signal: true },
+    { schema: true, ...limits },
     { ...elsewhere, validator: 'schema' },
   ),
-  admin: new OptionValidator<CallOptions>({ timeoutMs: true, signal: true }, elsewhere),
+  admin: new OptionValidator<CallOptions>(limits, elsewhere),
 } as const
 
 /** Accepts `name`, which has no effect, so that a result of `buckets` can be changed and passed back. */
@@ -110,7 +100,7 @@ const propertiesOfBucket = new OptionValidator<BucketInfo>(
 
 /** Checks the arguments of `putBucket`. @throws BAD_REQUEST */
 export function checkPutBucket(properties: BucketProperties, options: BucketOptions & CallOptions): void {
-  const misplaced = ['schema', 'timeoutMs', 'signal'].find((name) => Object(properties)[name] !== undefined)
+  const misplaced = optionsOf.putBucket.names.find((name) => Object(properties)[name] !== undefined)
   if (misplaced !== undefined) {
     const message = `'${misplaced}' is not a property of a bucket; use putBucket(name, properties, { ${misplaced} })`
     throw new SunwiseError('BAD_REQUEST', message)

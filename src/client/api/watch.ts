@@ -1,6 +1,7 @@
 /** `watch` of a bucket: it opens streams of events, one after the other, and reports their differences. */
 import { SunwiseError } from '../../base/errors.ts'
 import { checkSignal } from '../../base/option-validator.ts'
+import type { CallOption, WithAll } from '../../model/request-options.ts'
 import { dateNow, performance, sleep } from '../../os/real-time.ts'
 import { degradedReporterOf, optionsOf } from './option-checks.ts'
 import type { WatchOptions } from './store.ts'
@@ -9,8 +10,10 @@ import type { KeyChange, StreamEvent, Transport, WatchRequest } from './transpor
 import { WatchRetries, watchTimeoutMsDefault } from './watch-retries.ts'
 import { WatchedKeys } from './watched-keys.ts'
 
+type WatchCopy = WithAll<WatchRequest, CallOption<'watch'>, 'timeoutMs'>
+
 /** @throws SunwiseError `BAD_REQUEST`, `BAD_KEY`, `BAD_TIMEOUT` */
-function requestOf(options: WatchOptions): Omit<WatchRequest, 'degradedMsMax'> {
+function requestOf(options: WatchOptions): Omit<WatchCopy, 'degradedMsMax'> {
   optionsOf.watch.check(options)
   const { key, values = true, onReady, signal, timeoutMs = watchTimeoutMsDefault } = options
   checkSignal(signal)

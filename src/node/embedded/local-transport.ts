@@ -28,14 +28,18 @@ import {
 } from '../../client/api/transport.ts'
 import { checkQuorum } from '../../cluster/quorum.ts'
 import { isBucketName } from '../../model/names.ts'
+import type { CallOption, WithAll } from '../../model/request-options.ts'
 import type {
+  BatchRequestOptions,
   Callback,
   DataOperation,
   DataOperationResult,
   ListPage,
+  ReadOptions,
   ResolvedBucket,
   TransactionResponse,
   TransactOperation,
+  TransactRequestOptions,
   WriteRequestOptions,
 } from '../../model/requests.ts'
 import { clearTimeout, setImmediate, setTimeout } from '../../os/real-time.ts'
@@ -76,19 +80,16 @@ export class LocalTransport implements Transport {
     request: GetOptions & RequestLimits,
     resultOf: (found: FoundValues, key: Key) => Result,
   ): MaybePromise<Result> {
-    const options = request === noOptions ? noOptions : { r: request.r, timeoutMs: timeoutOf(request) }
+    const options =
+      request === noOptions ? noOptions : ({ r: request.r, timeoutMs: timeoutOf(request) } satisfies ReadCopy)
     const bucket = this.#beginRequest()
     const { embedded } = this
     const read = this.#idleGet ?? new GetCall(embedded)
     this.#idleGet = undefined
     const bytes = borrowedKeyBytes(key)
     read.begin(bucket, bytes)
-    embedded.parts.router.get(
-      bucket,
-      bytes,
-      options,
-      request === noOptions ? read.done : this.#limited(request, 'none', read.done),
-    )
+    const done = request === noOptions ? read.done : this.#limited(request, 'none', read.done)
+    embedded.parts.router.get(bucket, bytes, options, done)
     const found = read.takeFound()
     if (found === undefined) return read.promise(key, resultOf)
     this.#idleGet = read
@@ -121,7 +122,7 @@ export class LocalTransport implements Transport {
       const { r, w, durability, signal } = request
       const converted = operations.map((operation) => new RouterOperation(operation) as DataOperation)
       const timeoutSignal = timeoutSignalOf(request)
-      const options = { r, w, durability, timeoutMs: timeoutOf(request), signal, timeoutSignal }
+      const options: BatchCopy = { r, w, durability, timeoutMs: timeoutOf(request), signal, timeoutSignal }
       const bucket = this.#beginRequest()
       checkQuorum('r', r, bucket)
       checkQuorum('w', w, bucket)
@@ -140,24 +141,12 @@ export class LocalTransport implements Transport {
       const { signal, idempotencyKey } = request
       const timeoutSignal = timeoutSignalOf(request)
       const bucket = this.#beginRequest()
-      const converted = operations.map((operation) => new RouterOperation(operation) as TransactOperation)
+      const sent = operations.map((operation) => new RouterOperation(operation) as TransactOperation)
       const yields = isReadOnly(operations) && ++transactions % transactionsPerYield === 0
       const respond = yields ? (results: Committed) => void setImmediate(() => resolve(results)) : resolve
-      this.embedded.parts.router.transact(
-        bucket,
-        converted,
-        { timeoutMs: timeoutOf(request), signal, timeoutSignal, idempotencyKey },
-        this.#settling(
-          Counted.transaction,
-          bucket,
-          converted,
-          request,
-          timeoutSignal,
-          ({ results }: TransactionResponse) => results,
-          respond,
-          reject,
-        ),
-      )
+      const options: TransactionCopy = { timeoutMs: timeoutOf(request), signal, timeoutSignal, idempotencyKey }
+      const done = this.#settling(Counted.transaction, bucket, sent, request, timeoutSignal, resultsOf, respond, reject)
+      this.embedded.parts.router.transact(bucket, sent, options, done)
     })
   }
 
@@ -283,6 +272,12 @@ const timeoutSignalOf = ({ timeoutMs }: RequestLimits): TimeoutSignal | undefine
 
 const addValueBytes = (sum: number, { value }: CallOperation): number => sum + (value?.length ?? 0)
 
+const resultsOf = ({ results }: TransactionResponse): Committed => results
+
+type ReadCopy = WithAll<ReadOptions, CallOption<'get'>, 'signal'>
+type BatchCopy = WithAll<BatchRequestOptions, CallOption<'batch'>>
+type TransactionCopy = WithAll<TransactRequestOptions, CallOption<'transaction'>>
+
 function writeOptionsOf(request: WriteRequest, timeoutSignal?: TimeoutSignal): WriteRequestOptions {
   if (request === noOptions) return noOptions
   return {
@@ -298,7 +293,7 @@ function writeOptionsOf(request: WriteRequest, timeoutSignal?: TimeoutSignal): W
     idempotencyKey: request.idempotencyKey,
     signal: request.signal,
     timeoutSignal,
-  }
+  } satisfies WithAll<WriteRequestOptions, keyof WriteRequest>
 }
 
 /** A class instead of an object literal, for the reason given in summary-response.ts. */

@@ -26,11 +26,7 @@ export const borrowingOptionsOf = ({ caller, timeoutMs }: Sender) => ({
   borrowsLarge: true,
 })
 
-export const writeOptionsOf = ({ caller, signal, timeoutMs }: Sender) => ({
-  signal,
-  user: caller?.name,
-  timeoutMs,
-})
+export const writeOptionsOf = ({ caller, signal, timeoutMs }: Sender) => ({ signal, user: caller?.name, timeoutMs })
 
 /**
  * Returns the options that give a key exactly this expiry. 0 means never, and Infinity then keeps

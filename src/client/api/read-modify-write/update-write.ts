@@ -1,11 +1,12 @@
 /** Turns the new value of a key into a write that keeps its expiry, and applies only to what was read. */
 import { SunwiseError } from '../../../base/errors.ts'
 import { lastExpiryOf } from '../../../base/key-state.ts'
+import type { CallOption, WithAll } from '../../../model/request-options.ts'
 import { DefaultType } from '../../../model/versions/content-types.ts'
 import type { LongIntegers } from '../long-integers.ts'
 import { writeRequestOf } from '../operations.ts'
 import { type FoundValues, isStoredValue, type PlainValue, textOfContext } from '../results.ts'
-import type { ExpiryOptions, Key, PutOptions, ResolveOptions, StoredValue, Value } from '../store.ts'
+import type { CallOptions, ExpiryOptions, Key, PutOptions, ResolveOptions, StoredValue, Value } from '../store.ts'
 import type { OwnKey } from '../to-bytes.ts'
 import { noOptions, StoreOperation } from '../transport.ts'
 import { formOfStored } from '../value-decoding.ts'
@@ -18,6 +19,7 @@ export type Replacement = {
   readonly expiry: ExpiryOptions
 }
 
+export type UpdateOption = CallOption<'update' | 'resolve'>
 export type WriteOfKey = StoreOperation<'put' | 'delete'>
 
 /** A key as a read has found it, or as it will be after some writes. */
@@ -84,8 +86,9 @@ export function writeOfKey(
   { context, ifMatch, ifNoneMatch }: UpdateKeyState['guard'] = emptyState.guard,
   { w, durability }: ResolveOptions = noOptions,
 ): WriteOfKey {
-  const options = { w, durability, ttlMs, expiresAtMs, contentType, context, ifMatch, ifNoneMatch } as PutOptions
-  return new StoreOperation(value === undefined ? 'delete' : 'put', key, value, writeRequestOf(options))
+  const options = { w, durability, ttlMs, expiresAtMs, contentType, context, ifMatch, ifNoneMatch }
+  options satisfies WithAll<Record<string, unknown>, UpdateOption & CallOption<'put'>, keyof CallOptions>
+  return new StoreOperation(value === undefined ? 'delete' : 'put', key, value, writeRequestOf(options as PutOptions))
 }
 
 /**

@@ -12,6 +12,7 @@
 
 import type { AsyncResource } from 'node:async_hooks'
 import { SunwiseError } from '../../../base/errors.ts'
+import type { CallOption, OptionNameIn, WithAll } from '../../../model/request-options.ts'
 import type { CallSteps } from '../back-pressure/queued-transport.ts'
 import { awakeNow, limitOf } from '../back-pressure/time-limit.ts'
 import { quotedKey } from '../key-bytes.ts'
@@ -21,12 +22,12 @@ import { entryOf, type FoundValues, type TransportWriteResponse, ValueResult, wr
 import type { CallOptions, Entry, GetOptions, NextValue, ResolveOptions, StoredValue, Written } from '../store.ts'
 import type { OwnKey } from '../to-bytes.ts'
 import { type CallTrace, recordAttempts } from '../tracing.ts'
-import { type Page, type Transport, unchanged } from '../transport.ts'
+import { noOptions, type Page, type Transport, unchanged } from '../transport.ts'
 import { type CallLimits, type CallOwner, checkLimits, RetriedCall, unfinished } from './retried-call.ts'
 import { type Attempts, isConflict, RetryLoop } from './retry-loop.ts'
 import { CheckedTurns } from './separate-check.ts'
 import { idOfKey, KeyTurn, TurnQueues } from './turns.ts'
-import { removal, replace, stateOf, type WriteOfKey, writeOfKey } from './update-write.ts'
+import { removal, replace, stateOf, type UpdateOption, type WriteOfKey, writeOfKey } from './update-write.ts'
 
 /** Calls of `update` that share one write. The response to that write must fit into `storedResponseBytesMax`. */
 const sharedUpdatesMax = 64
@@ -54,6 +55,8 @@ export type UpdateRequest = {
   readonly trace: CallTrace | undefined
 }
 
+type SharedOption = CallOption<'transaction'> | OptionNameIn<'operations', 'put'>
+
 class UpdateCall extends RetriedCall<Entry | undefined> {
   readonly request: UpdateRequest
   /** Whether this call's write may be sent in one transaction with the writes of other calls. */
@@ -65,7 +68,8 @@ class UpdateCall extends RetriedCall<Entry | undefined> {
     this.request = request
     // A transaction cannot carry these replication options. And an `expiresAtMs` in the past would
     // remove the value that the next call builds on.
-    this.mayShareWrite = (r ?? w ?? durability ?? expiresAtMs) === undefined
+    const own = { r, w, durability, expiresAtMs } satisfies WithAll<ResolveOptions, UpdateOption, SharedOption>
+    this.mayShareWrite = Object.values(own).every((value) => value === undefined)
   }
 }
 
@@ -273,9 +277,11 @@ function operationsOf(decisions: readonly Decision[]): WriteOfKey[] {
   return writes
 }
 
+type ReadCopy = WithAll<GetOptions, UpdateOption & CallOption<'get'>, keyof CallOptions>
+
 /** Reads the key. Also returns the context of a deleted key. */
-function read({ request: { key, steps }, limits }: UpdateCall, r: GetOptions['r']): Promise<FoundValues> {
-  const request = r === undefined ? limits : { ...limits, r }
+function read({ request: { key, steps, options }, limits }: UpdateCall, r: GetOptions['r']): Promise<FoundValues> {
+  const request = r === undefined && options === noOptions ? limits : ({ ...limits, r } satisfies ReadCopy)
   return steps.read(key, (transport) => Promise.resolve(transport.get(key, request, unchanged)))
 }
 

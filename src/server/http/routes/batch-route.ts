@@ -11,6 +11,7 @@
 import { SunwiseError } from '../../../base/errors.ts'
 import { checkQuorum } from '../../../cluster/quorum.ts'
 import { Limits } from '../../../config.ts'
+import type { RouteOption, WithAll } from '../../../model/request-options.ts'
 import type { DataOperation, DataOperationResult, TransactOperation } from '../../../model/requests.ts'
 import { discardValues } from '../../../os/response-buffers.ts'
 import { settled } from '../../../os/settled.ts'
@@ -152,9 +153,11 @@ export function beginBatch(request: HttpRequest, segment: string, query: Readonl
     const { signal } = request.connection
     const user = caller.name || undefined
     const batch: BulkRequest<readonly DataOperationResult[]>['run'] = (timeoutMs, reserve) =>
-      settled((done) =>
-        httpContext.router.batch(bucket, operations, { timeoutMs, r, w, durability, user, signal, reserve }, done),
-      )
+      settled((done) => {
+        const options = { timeoutMs, r, w, durability, user, signal, reserve }
+        options satisfies WithAll<Parameters<typeof httpContext.router.batch>[2], RouteOption<'batch'>, 'isRepeat'>
+        httpContext.router.batch(bucket, operations, options, done)
+      })
     runOperations(request, operations, operations.length, batch, respond)
   }
 

@@ -3,10 +3,12 @@
  * deletes them in a batch, and repeats, so it is not atomic. Once half of the timeout has passed,
  * it starts no further page and responds with a cursor. The client sends that cursor to continue.
  */
+
 import { SunwiseError, withOutcome } from '../../../base/errors.ts'
 import { checkQuorum } from '../../../cluster/quorum.ts'
 import { Limits } from '../../../config.ts'
-import type { DataOperationResult, ListPage, ResolvedBucket } from '../../../model/requests.ts'
+import type { RouteOption, WithAll } from '../../../model/request-options.ts'
+import type { BatchRequestOptions, DataOperationResult, ListPage, ResolvedBucket } from '../../../model/requests.ts'
 import { settled } from '../../../os/settled.ts'
 import { Operation } from '../../client-counters.ts'
 import { encodeBase64Url } from '../parsing/base64.ts'
@@ -79,6 +81,7 @@ function clear(request: NodeHttpRequest, bucket: ResolvedBucket, query: Readonly
     const batch = (): Promise<readonly DataOperationResult[]> => {
       const user = request.requester.name || undefined
       const options = { w, durability, user, timeoutMs: leftMs(), signal: request.connection.signal }
+      options satisfies WithAll<BatchRequestOptions, RouteOption<'clear'> & RouteOption<'batch' | 'delete'>, 'r'>
       return settled((done) => router.batch(bucket, operations, options, done))
     }
     // Deletes return no values, so they need no memory for reads.

@@ -13,6 +13,7 @@ import { SunwiseError } from '../../../base/errors.ts'
 import { checkQuorum } from '../../../cluster/quorum.ts'
 import { Limits } from '../../../config.ts'
 import { checkIdempotencyKey } from '../../../model/idempotency-key.ts'
+import type { IdentityOption, RouteOption, WithAll } from '../../../model/request-options.ts'
 import type {
   ListRequestOptions,
   ReadOptions,
@@ -75,9 +76,10 @@ export function findBucket(httpContext: HttpContext, segment: string): ResolvedB
   throw httpContext.buckets.missing(name)
 }
 
-function readOptionsOf({ user }: HttpRequest, { r, timeoutMs }: Readonly<Query>): ReadOptions {
-  if (user !== '') return { r, timeoutMs, borrows: true, user }
-  return r === undefined && timeoutMs === undefined ? plainRead : { r, timeoutMs, borrows: true }
+function readOptionsOf({ user }: HttpRequest, query: Readonly<Query>): ReadOptions {
+  if (user === '' && query === noQuery) return plainRead
+  const options = { r: query.r, timeoutMs: query.timeoutMs, borrows: true, user: user || undefined }
+  return options satisfies WithAll<ReadOptions, RouteOption<'get'>, 'siblings' | 'values'>
 }
 
 function writeOptionsOf(request: HttpRequest, query: Readonly<Query>): WriteRequestOptions {
@@ -102,7 +104,7 @@ function writeOptionsOf(request: HttpRequest, query: Readonly<Query>): WriteRequ
     user: request.requester.name || undefined,
     signal: request.connection.signal,
     borrows: true,
-  }
+  } satisfies WithAll<WriteRequestOptions, RouteOption<WriteMutationKind>, IdentityOption | 'increment' | 'min' | 'max'>
 }
 
 const routes = {

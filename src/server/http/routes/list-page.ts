@@ -5,6 +5,7 @@
  */
 
 import { Limits } from '../../../config.ts'
+import type { RouteOption, WithAll } from '../../../model/request-options.ts'
 import type { ListPage, ListRequestOptions, ListResponseKey, ResolvedBucket } from '../../../model/requests.ts'
 import { discardValues, trackBuffer } from '../../../os/response-buffers.ts'
 import { runBulk } from '../requests/bulk-request.ts'
@@ -95,26 +96,13 @@ export function requestPage(
   runBulk(request, { expectedBytes: pageBytesMax(options), operations: 1, timeoutMs, run, sizeOf, discard }, done)
 }
 
-export function listOptionsOf(
-  query: Readonly<Query>,
-  limit: number,
-  cursor: Uint8Array | undefined,
-): ListRequestOptions {
-  const { prefix, gt, gte, lt, lte, reverse, r, timeoutMs } = query
-  return {
-    prefix,
-    gt,
-    gte,
-    lt,
-    lte,
-    reverse,
-    cursor,
-    limit,
-    values: query.values === true,
-    borrows: true,
-    r,
-    timeoutMs,
-  }
+/** `clear` passes its other options to its batches. */
+type PageOption = RouteOption<'list' | 'count'> | Exclude<RouteOption<'clear'>, RouteOption<'batch'> | 'all'>
+
+export function listOptionsOf(query: Readonly<Query>, limit: number, cursor: Query['cursor']): ListRequestOptions {
+  const { prefix, gt, gte, lt, lte, reverse, values = false, r, timeoutMs } = query
+  const options = { prefix, gt, gte, lt, lte, reverse, cursor, limit, values, borrows: true, r, timeoutMs }
+  return options satisfies WithAll<ListRequestOptions, PageOption>
 }
 
 /** Responds with one page. Never throws after it has requested the page. */

@@ -7,7 +7,8 @@
 import { SunwiseError } from '../../../base/errors.ts'
 import { BucketLimits, Limits } from '../../../config.ts'
 import { checkIdempotencyKey } from '../../../model/idempotency-key.ts'
-import type { TransactOperation } from '../../../model/requests.ts'
+import type { IdentityOption, RouteOption, WithAll } from '../../../model/request-options.ts'
+import type { TransactOperation, TransactRequestOptions } from '../../../model/requests.ts'
 import { settled } from '../../../os/settled.ts'
 import { Operation } from '../../client-counters.ts'
 import { mediaTypeOf } from '../parsing/request-fields.ts'
@@ -102,6 +103,7 @@ export function beginTransaction(request: HttpRequest, segment: string, query: R
     const transact = (timeoutMs: number): Promise<readonly SentResult[]> =>
       settled((done) => {
         const options = { timeoutMs, readBytesMax, identity, idempotencyKey, user, signal }
+        options satisfies WithAll<TransactRequestOptions, RouteOption<'transaction'>, IdentityOption>
         httpContext.router.transact(bucket, operations, options, (error, response) => done(error, response?.results))
       })
     const bytesMin = !isRepeatable && operations.some(({ op }) => op === 'get') ? unknownReadBytes : 0

@@ -258,7 +258,7 @@ testEveryPath('TTL, quorum, timeout and durability parameters reach the router u
   })
   const read = await harness.call('GET', '/v1/kv/default/k?r=1&timeout=1500ms')
   assert.equal(read.headers['sunwise-expires'], String(harness.router.clock.epochMs() + 30_000))
-  assert.deepEqual(harness.router.lastOptions, { r: 1, timeoutMs: 1500, borrows: true })
+  assert.deepEqual(harness.router.lastOptions, { r: 1, timeoutMs: 1500, borrows: true, user: undefined })
   await harness.call('PUT', '/v1/kv/default/k?ttl=none', { body: 'v' })
   assert.equal((await harness.call('GET', '/v1/kv/default/k')).headers['sunwise-expires'], undefined)
 })
