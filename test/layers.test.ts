@@ -48,7 +48,7 @@ const mayImportOnly: Record<string, readonly string[]> = {
   'node/monitoring': [...core, 'os', 'server', 'node/transport'],
   'node/embedded': [...belowNode, 'client/api', 'node'],
   'index.ts': [...core, 'os', 'client/api', 'node'],
-  console: ['base', 'config.ts', 'model/names.ts', 'cluster/status.ts', 'cluster/load.ts'],
+  console: ['base', 'config.ts', 'model/names.ts', 'cluster/status.ts', 'cluster/load.ts', 'cluster/documents.ts'],
   'main.ts': ['os', 'cli'],
 }
 /** Packages without clock, randomness or I/O, which every layer may import. */

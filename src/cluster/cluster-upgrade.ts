@@ -9,6 +9,7 @@
  * some of its nodes are prepared. Waiting nodes count too, because an operator can make them
  * members without asking them.
  */
+
 import { SunwiseError } from '../base/errors.ts'
 import { versionsText } from '../cluster/cluster-version.ts'
 import { keepsTombstonesForRemoved } from '../cluster/topology/former-members.ts'
@@ -22,11 +23,11 @@ import {
   type WaitingNode,
 } from '../cluster/topology/topology.ts'
 import type { Callback } from '../model/requests.ts'
+import type { Documents } from './documents.ts'
 import type { Peer } from './replica/peer-network.ts'
 import type { GatheredReports, ReportRequest } from './reports.ts'
 
-/** The cluster version before and after an upgrade. They are equal if it was the newest already. */
-export type Upgrade = { readonly previous: number; readonly clusterVersion: number }
+export type Upgrade = Documents['upgrade']
 
 /** What an upgrade needs of a cluster member, which must have a topology. */
 export type UpgradingMember = {

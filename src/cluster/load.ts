@@ -1,8 +1,23 @@
 /**
  * The document of `GET /v1/load`: who has caused the load of the last minute, and which requests
  * were slow or refused. The server words every sentence, so that `sunwise top` and the console show
- * the same. This file imports nothing, because the console uses it in the browser.
+ * the same. The console uses this file in the browser, which limits its imports.
  */
+import {
+  base64url,
+  boolean,
+  enumOf,
+  integer,
+  type JsonOf,
+  listOf,
+  number,
+  type ObjectOf,
+  objectOf,
+  optional,
+  partial,
+  type Schema,
+  text,
+} from '../base/json-schema.ts'
 
 /**
  * Where the time of a slow request went:
@@ -19,84 +34,94 @@ export const waitCauses = ['queue', 'disk', 'replica', 'leader', 'cpu', 'pause',
 export type WaitCause = (typeof waitCauses)[number]
 
 /** Estimates from samples. Each key of a batch, a transaction or a Redis command is one operation. */
-export type LoadRates = {
-  readonly readsPerSecond: number
-  readonly writesPerSecond: number
+export type LoadRates = ObjectOf<typeof rates>
+const rates = {
+  readsPerSecond: number,
+  writesPerSecond: number,
   /** Size of the requests and their responses. */
-  readonly bytesPerSecond: number
+  bytesPerSecond: number,
 }
 
-export type ShownKey = {
+export type ShownKey = ObjectOf<typeof shownKey>
+const shownKey = {
   /** The key for people. Control characters and binary bytes are escaped, and a cut key ends with "...". */
-  readonly key: string
+  key: text,
   /** The key in base64url, or only its start if `keyBytes` is larger. */
-  readonly key64: string
-  readonly keyBytes: number
+  key64: base64url,
+  keyBytes: integer,
 }
 
-export type NamedLoad = LoadRates & { readonly name: string }
-export type KeyLoad = LoadRates & ShownKey & { readonly bucket: string }
+export type NamedLoad = JsonOf<typeof namedLoad>
+const namedLoad = objectOf({ name: text, ...rates })
+export type KeyLoad = JsonOf<typeof keyLoad>
+const keyLoad = objectOf({ bucket: text, ...shownKey, ...rates })
+
+const waits = Object.fromEntries(waitCauses.map((cause) => [cause, integer])) as Record<WaitCause, Schema<number>>
 
 /**
  * The key is the first of the request, or the prefix of a list. It is missing unless the caller may
  * read the bucket.
  */
-export type SlowRequest = Partial<ShownKey> & {
+export type SlowRequest = JsonOf<typeof slowRequest>
+const slowRequest = objectOf({
+  ...partial(shownKey),
   /** When the request ended, in milliseconds since 1970. */
-  readonly atMs: number
+  atMs: integer,
   /** Name of the node that got the request. */
-  readonly node: string
+  node: text,
   /** Only admins see the names and addresses of other users. */
-  readonly user?: string | undefined
-  readonly client?: string | undefined
-  readonly bucket: string
+  user: optional(text),
+  client: optional(text),
+  bucket: text,
   /** An operation as in the metrics, or a Redis command in upper case. */
-  readonly operation: string
+  operation: text,
   /** About how many deleted or expired keys a list has passed, if any. */
-  readonly skippedKeys?: number | undefined
+  skippedKeys: optional(integer),
   /** Size of the request and its response. */
-  readonly bytes: number
-  readonly durationMs: number
+  bytes: integer,
+  durationMs: integer,
   /** The parts of `durationMs`. `cause` is the largest. */
-  readonly waitsMs: Readonly<Record<WaitCause, number>>
-  readonly cause: WaitCause
+  waitsMs: objectOf(waits),
+  cause: enumOf(waitCauses),
   /** Name of the node for which it waited longest, if it waited for any. */
-  readonly replica?: string | undefined
+  replica: optional(text),
   /** What it waited for, in words: "the disk of db2". */
-  readonly waitedFor: string
-}
+  waitedFor: text,
+})
 
 /** The recent refusals (refusals.ts) that have the same command, reason, bucket and user, from all nodes. */
-export type ShownRefusals = {
-  readonly command: string
-  readonly reason: string
+export type ShownRefusals = JsonOf<typeof shownRefusals>
+const shownRefusals = objectOf({
+  command: text,
+  reason: text,
   /** The reason in a few words, such as "Sunwise has no lists", and what helps. */
-  readonly why: string
-  readonly advice: string
+  why: text,
+  advice: text,
   /** Missing if the request was for no bucket. */
-  readonly bucket?: string | undefined
+  bucket: optional(text),
   /** Only admins see the names of other users. */
-  readonly user?: string | undefined
+  user: optional(text),
   /** A node counts until the kind has not occurred for ten minutes. */
-  readonly count: number
+  count: integer,
   /** When the last one occurred, in milliseconds since 1970. */
-  readonly atMs: number
+  atMs: integer,
   /** Names of the nodes that got the requests. */
-  readonly nodes: readonly string[]
-}
+  nodes: listOf(text),
+})
 
 /** Returns the nodes of refusals as a table shows them. */
 export const nodeNamesText = (nodes: readonly string[]): string =>
   nodes.length > 3 ? `${nodes.length} nodes` : nodes.join(', ')
 
 /** Shares of the time, from 0 to 1. Only Linux counts them. */
-export type ThreadShares = {
+export type ThreadShares = ObjectOf<typeof threadShares>
+const threadShares = {
   /** The node thread ran. */
-  readonly nodeThreadShare: number
+  nodeThreadShare: number,
   /** The busiest shard ran. */
-  readonly shardShare: number
+  shardShare: number,
   /** A thread was ready to run, but had no core. It is the figure of the thread that waited longest. */
-  readonly coreWaitShare: number
+  coreWaitShare: number,
 }
 
 /** From these shares on, a figure is trouble. `hot` is a share of all operations, the others of the time. */
@@ -110,68 +135,58 @@ export const operationsPerSecondOf = ({ readsPerSecond = 0, writesPerSecond = 0 
 export const percentText = (share: number): string => `${Math.round(100 * share)} %`
 
 /** A reason why the cluster is slow, or may soon be (node/monitoring/load/causes.ts). */
-export type LoadCause = {
-  readonly kind:
-    | 'noResponse'
-    | 'cpu'
-    | 'disk'
-    | 'network'
-    | 'busyThread'
-    | 'siteLag'
-    | 'hotKey'
-    | 'hotTag'
-    | 'slowRequests'
+export type LoadCause = JsonOf<typeof loadCause>
+const loadCause = objectOf({
+  kind: enumOf(['noResponse', 'cpu', 'disk', 'network', 'busyThread', 'siteLag', 'hotKey', 'hotTag', 'slowRequests']),
   /** The nodes that lack the resource, if the cause is about one. */
-  readonly nodes?: readonly string[]
+  nodes: optional(listOf(text)),
   /** Both are whole sentences. */
-  readonly message: string
-  readonly advice: string
-}
+  message: text,
+  advice: text,
+})
 
 /** The figures are missing if the node did not respond. */
-export type NodeLoad = Partial<LoadRates & ThreadShares> & {
-  readonly name: string
-  readonly site: string
-  readonly hasResponded: boolean
+export type NodeLoad = JsonOf<typeof nodeLoad>
+const nodeLoad = objectOf({
+  ...partial({ ...rates, ...threadShares }),
+  name: text,
+  site: text,
+  hasResponded: boolean,
   /** Set while the node declares that one of its resources is much slower than that of its peers. */
-  readonly slowness?:
-    | {
-        readonly cause: 'cpu' | 'network' | 'disk'
-        readonly ownMs: number
-        readonly peersMs: number
-        readonly sinceMs: number
-      }
-    | undefined
+  slowness: optional(
+    objectOf({ cause: enumOf(['cpu', 'network', 'disk']), ownMs: number, peersMs: number, sinceMs: integer }),
+  ),
   /** The time that the figures cover. */
-  readonly periodMs?: number | undefined
+  periodMs: optional(integer),
   /** Number of the slow requests of its clients. */
-  readonly slowRequests?: number | undefined
+  slowRequests: optional(integer),
   /** Of the time in which it had enough CPU, the share in which its disk was slow, from 0 to 1. */
-  readonly slowDiskShare?: number | undefined
-}
+  slowDiskShare: optional(number),
+})
 
 /** Returns the operation of a slow request as a table shows it. */
 export const operationTextOf = ({ operation, skippedKeys }: SlowRequest): string =>
   skippedKeys === undefined ? operation : `${operation} (${skippedKeys} skipped)`
 
-export type ClusterLoad = {
-  readonly atMs: number
+export type ClusterLoad = JsonOf<typeof loadSchema>
+export const loadSchema = objectOf({
+  atMs: integer,
   /** Name of the serving node. */
-  readonly node: string
+  node: text,
   /** The worst first. Empty in a healthy cluster. */
-  readonly causes: readonly LoadCause[]
+  causes: listOf(loadCause),
   /** Sentences about the number of slow requests, and their most frequent wait. */
-  readonly summary: string
+  summary: text,
   /** Sorted by name. */
-  readonly nodes: readonly NodeLoad[]
+  nodes: listOf(nodeLoad),
   /** The busiest first. Each list has only what the caller may see. */
-  readonly buckets: readonly NamedLoad[]
-  readonly users: readonly NamedLoad[]
-  readonly keys: readonly KeyLoad[]
+  buckets: listOf(namedLoad),
+  users: listOf(namedLoad),
+  keys: listOf(keyLoad),
   /** The sums of all keys with the same tag. `key` is the tag in its braces. */
-  readonly tags: readonly KeyLoad[]
+  tags: listOf(keyLoad),
   /** The latest first. */
-  readonly slowRequests: readonly SlowRequest[]
+  slowRequests: listOf(slowRequest),
   /** Of the last ten minutes, the most frequent first. */
-  readonly refusals: readonly ShownRefusals[]
-}
+  refusals: listOf(shownRefusals),
+})

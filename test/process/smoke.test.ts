@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { connect } from '../../src/client/connect.ts'
+import { DocumentedApi } from '../support/documented-api.ts'
 import { RespClient } from '../support/redis.ts'
 import { temporaryPath } from '../support/temporary-directory.ts'
 import { program, runProcess } from '../support/test-process.ts'
@@ -41,6 +42,11 @@ test('Three processes serve each kind of bucket, and keep their writes when one 
     '60s',
   ])
   assert.equal(read.stdout, 'the kill', read.stderr)
+
+  const api = await DocumentedApi.of(second)
+  for (const route of ['status?since=0', 'load', 'cluster', 'ring', 'explain/default/after'])
+    await api.call('GET', `/v1/${route}`)
+  await api.call('POST', '/v1/cluster/remove', { nodeIds: [first.ready.nodeId], force: true, mode: 'preview' })
 
   for (const { code, stderr } of await Promise.all([second.stop(), third.stop()])) assert.equal(code, 0, stderr)
 })

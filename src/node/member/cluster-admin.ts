@@ -12,6 +12,7 @@ import type {
   MemberIntent,
   RedisAddress,
 } from '../../cluster/admin-requests.ts'
+import type { Documents, PlanJson } from '../../cluster/documents.ts'
 import type { GatheredReports } from '../../cluster/reports.ts'
 import { barredError } from '../../cluster/topology/barred-voters.ts'
 import { type ChangePlan, planOfHome, planOfReplicationFactor, type Risk } from '../../cluster/topology/change-plan.ts'
@@ -70,6 +71,7 @@ export type ClusterAdminOptions = {
   readonly hasOldData: () => boolean
 }
 
+type Respond = Callback<Documents['changed' | 'repair']>
 /** Proposes a change for the requester, and responds with the outcome. */
 type Propose = (apply: TopologyChange) => void
 
@@ -126,17 +128,13 @@ export class ClusterAdmin {
    * Responds with the effects of a change, once the nodes have reported their sizes. Fails if the
    * voters could not decide the change, so that nobody is asked to accept its risks in vain.
    */
-  #plan(
-    member: ClusterMember,
-    documentOf: (context: PlanContext) => Record<string, unknown>,
-    done: Callback<unknown>,
-  ): void {
+  #plan(member: ClusterMember, documentOf: (context: PlanContext) => PlanJson, done: Respond): void {
     const { bytesPerSecond } = member.repairBudget
     const isAlive = (nodeId: string): boolean => member.isAlive(nodeId)
     const respond = (reports: GatheredReports): void => {
       const topology = member.topology!
       const plan = documentOf({ topology, reports, isAlive, bytesPerSecond })
-      const why = plan['isPossible'] === true ? whyNoMajority(topology, isAlive) : undefined
+      const why = plan.isPossible ? whyNoMajority(topology, isAlive) : undefined
       if (why === undefined) done(undefined, plan)
       else done(new SunwiseError('QUORUM_NOT_MET', why, { outcome: 'none' }), undefined)
     }
@@ -151,19 +149,13 @@ export class ClusterAdmin {
   }
 
   /** Handles every change except `init`. */
-  change(
-    member: ClusterMember,
-    change: ClusterChange,
-    requester: Requester | undefined,
-    respond: Callback<unknown>,
-  ): void {
+  change(member: ClusterMember, change: ClusterChange, requester: Requester | undefined, respond: Respond): void {
     const topology = member.topology!
     const isAlive = (nodeId: string): boolean => member.isAlive(nodeId)
     // A plan takes a while. Its etag is from before, so that it covers nothing that the plan has missed.
     const etag = clusterETagOf(topology, isAlive)
     const isPreview = 'mode' in change && change.mode === 'preview'
-    const done: Callback<unknown> = (error, document) =>
-      respond(error, isPreview && document ? { ...document, etag } : document)
+    const done: Respond = (error, document) => respond(error, isPreview && document ? { ...document, etag } : document)
     const changed: ChangeDone = (outcome) => {
       if (outcome.type === 'refused') return done(errorOfRefusal(outcome.refusal), undefined)
       const fields = { change: describeChange(change, topology), by: requesterName(requester) }
@@ -224,7 +216,7 @@ export class ClusterAdmin {
     { intent, mode }: ClusterChange & { readonly type: 'member' },
     requester: Requester | undefined,
     propose: Propose,
-    done: Callback<unknown>,
+    done: Respond,
     changed: ChangeDone,
   ): void {
     const isAlive = (nodeId: string): boolean => member.isAlive(nodeId)

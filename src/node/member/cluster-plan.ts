@@ -3,6 +3,7 @@
  * estimates, based on what members hold now.
  */
 
+import type { PlanJson } from '../../cluster/documents.ts'
 import type { GatheredReports } from '../../cluster/reports.ts'
 import { replicaBytesOf, spaceRisksOf } from '../../cluster/space-risks.ts'
 import { blockedRisks, type ChangePlan, forceRisks, planOf, type Risk } from '../../cluster/topology/change-plan.ts'
@@ -38,7 +39,7 @@ export function planDocument(
   { topology, reports, isAlive, bytesPerSecond }: PlanContext,
   changes: readonly MemberChange[],
   plan: ChangePlan | TopologyRefusal = planOf(topology, changes, isAlive),
-): Record<string, unknown> {
+): PlanJson {
   const head = {
     epoch: topology.epoch,
     changes: changes.map(changeDocument),
@@ -87,7 +88,7 @@ function forcePlanDocument(
   nodeIds: readonly string[],
   isAlive: (nodeId: string) => boolean,
   further: readonly Risk[],
-): Record<string, unknown> {
+): PlanJson {
   const { epoch } = topology
   const after = forceRemove(topology, ...nodeIds)
   if (isRefusal(after)) return { epoch, isPossible: false, ...explainedWithNames(after, topology) }
@@ -109,7 +110,7 @@ export function nodesPlanDocument(
   topology: Topology,
   { nodeIds, bypassesVoters }: Pick<LostSite, 'nodeIds' | 'bypassesVoters'>,
   isAlive: (nodeId: string) => boolean,
-): Record<string, unknown> {
+): PlanJson {
   const absent = new Set([...nodeIds, ...topology.voters.filter((voter) => !isAlive(voter))])
   const why =
     'No majority of the voters decides this removal. Nodes that are only isolated would continue as a second ' +
@@ -137,11 +138,7 @@ export type LostSite = {
  * Returns the document for the forced removal of a site. `afterHomeMove` has the risks that remain
  * if strong buckets that span sites first move to the site that it names.
  */
-export function sitePlanDocument(
-  topology: Topology,
-  lost: LostSite,
-  isAlive: (nodeId: string) => boolean,
-): Record<string, unknown> {
+export function sitePlanDocument(topology: Topology, lost: LostSite, isAlive: (nodeId: string) => boolean): PlanJson {
   const plan = forcePlanDocument(topology, lost.nodeIds, isAlive, [unsentRisk(lost)])
   const home = lost.bypassesVoters ? undefined : survivingHomeOf(topology, lost.site, isAlive)
   if (home === undefined) return plan
@@ -152,7 +149,7 @@ export function sitePlanDocument(
   })
   const moved = { ...topology, home, spans: false, wave: 0, partitions }
   const why = `The strong buckets first move to the site "${home}", and lose nothing. They then no longer span sites`
-  const { risks } = forcePlanDocument(moved, lost.nodeIds, isAlive, [unsentRisk(lost), { risk: 'SPAN_ENDS', why }])
+  const { risks = [] } = forcePlanDocument(moved, lost.nodeIds, isAlive, [unsentRisk(lost), { risk: 'SPAN_ENDS', why }])
   return { ...plan, afterHomeMove: { home, risks } }
 }
 

@@ -1,6 +1,7 @@
 /** Describes the cluster as plain data for documents, as this node knows it in its current epoch. */
 
 import type { InspectedReplica } from '../../buckets/key-inspector.ts'
+import type { ChangeJson, ClusterJson, ExplanationJson, RingJson } from '../../cluster/documents.ts'
 import type { GatheredReports } from '../../cluster/reports.ts'
 import type { BarredVoters } from '../../cluster/topology/barred-voters.ts'
 import { explainedWithNames } from '../../cluster/topology/member-names.ts'
@@ -32,7 +33,7 @@ export function clusterDocument(
   isAlive: IsAlive,
   barred: BarredVoters | undefined,
   reports: GatheredReports = new Map(),
-): Record<string, unknown> {
+): ClusterJson {
   return {
     clusterId: topology.clusterId,
     epoch: topology.epoch,
@@ -95,7 +96,7 @@ function blockedBySpace(topology: Topology, reports: GatheredReports): BlockedMo
  * Returns the document of `/v1/ring`: the replicas of each partition, preferred first, and the
  * planned ones. Also the nodes of each site.
  */
-export function ringDocument(topology: Topology): Record<string, unknown> {
+export function ringDocument(topology: Topology): RingJson {
   const partitions = topology.partitions.map(({ stage, old, new: planned }, partition) => ({
     partition,
     stage,
@@ -120,12 +121,12 @@ export function keyDocument(
   key: Uint8Array,
   isAlive: IsAlive,
   inspected: readonly InspectedReplica[],
-): Record<string, unknown> {
+): ExplanationJson {
   const slot = slotOfKey(key, 0, key.length)
   const partition = partitionOfSlot(slot)
   const state = topology.partitions[partition]!
   const siteOf = siteLookupOf(topology)
-  const needs = (level: ResolvedBucket['r'], groupsOf: typeof readGroups): readonly object[] =>
+  const needs = (level: ResolvedBucket['r'], groupsOf: typeof readGroups): ExplanationJson['read'] =>
     groupsOf(state, bucket.consistency === 'strong' ? strongScope : scopeOfLevel(level, site), siteOf).map((group) => ({
       level,
       needed: acksNeeded(level, group.length),
@@ -158,7 +159,7 @@ function isHomeMoving(topology: Topology): boolean {
 }
 
 /** Returns a member change without the acceptor id, which operators do not need. */
-export function changeDocument(change: MemberChange): Record<string, unknown> {
+export function changeDocument(change: MemberChange): ChangeJson {
   if (change.type === 'replace') {
     const { acceptor: _, ...joiner } = change.joiner
     return { ...change, joiner }
@@ -175,7 +176,7 @@ export function partitionCountsOf({ partitions }: Topology): ReadonlyMap<string,
   return held
 }
 
-function nodesOf(topology: Topology, isAlive: IsAlive): readonly Record<string, unknown>[] {
+function nodesOf(topology: Topology, isAlive: IsAlive): ClusterJson['members'] {
   const { members, voters } = topology
   const held = partitionCountsOf(topology)
   const sorted = members.toSorted((a, b) => compareNames(a.name ?? '', b.name ?? ''))

@@ -1,10 +1,10 @@
 /** Builds the OpenAPI document from the declarations of the routes. */
 import { type ErrorCode, ErrorTable, ErrorTitles } from '../../base/errors.ts'
+import { type ObjectSchema, type Schema, text } from '../../base/json-schema.ts'
 import { problemSchema, problemType } from './responses/problem.ts'
 import type { Route, RouteResponse } from './route.ts'
 import { requestSchemaOf } from './route-schema.ts'
 import { requestHeaders, responseHeaders } from './schemas/header-names.ts'
-import { type ObjectSchema, type Schema, text } from './schemas/schemas.ts'
 
 const description =
   'A key-value store. Values are raw bodies; errors are problem documents (RFC 9457) with a code and an outcome. ' +

@@ -1,12 +1,13 @@
 /** Turns the declaration of a route into fastify's schemas, and these into validators. */
 import type { FastifySchemaCompiler } from 'fastify'
 import { SunwiseError } from '../../base/errors.ts'
+import { type ObjectSchema, type Schema, text } from '../../base/json-schema.ts'
 import { Limits } from '../../config.ts'
 import { bucketNameRule, isUserName, userNameRule } from '../../model/names.ts'
 import { bucketNameOf } from './parsing/target.ts'
 import type { Route } from './route.ts'
 import { parseQuery, queryParameters } from './schemas/query.ts'
-import { type ObjectSchema, object, type Schema, text } from './schemas/schemas.ts'
+import { object } from './schemas/schemas.ts'
 
 function userNameOf(segment: string): string {
   // Decodes only ASCII, because `decodeURIComponent` throws for a single byte above it. Any other

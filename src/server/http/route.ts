@@ -4,6 +4,7 @@
  */
 
 import type { ErrorCode } from '../../base/errors.ts'
+import type { ObjectSchema, Schema } from '../../base/json-schema.ts'
 import { refusalCodes } from '../../model/write-kinds.ts'
 import type { Action } from '../auth/caller.ts'
 import { refuse } from './requests/access.ts'
@@ -11,7 +12,6 @@ import type { HttpRequest } from './requests/http-request.ts'
 import type { NodeHttpRequest } from './requests/node-request.ts'
 import type { RequestHeaderName, ResponseHeaderName } from './schemas/header-names.ts'
 import type { Query } from './schemas/query.ts'
-import type { ObjectSchema, Schema } from './schemas/schemas.ts'
 
 /**
  * Who may call a route: anybody, or users who have a role. If the path has a `{bucket}`, they need

@@ -45,6 +45,7 @@ const well: ClusterStatus = {
   summary: 'All is well.',
   partitionsLackingCopy: 0,
   impacts: [],
+  notes: [],
   buckets: [],
   problems: [],
   tasks: [],

@@ -2,12 +2,12 @@
 
 import type { Ajv, ErrorObject } from 'ajv'
 import { type ErrorCode, SunwiseError } from '../../../base/errors.ts'
+import type { ObjectSchema } from '../../../base/json-schema.ts'
 import { quote, suggest } from '../../../base/suggestion.ts'
 import { ClusterLimits, ConnectionLimits } from '../../../config.ts'
 import { packageRequire } from '../../../os/package-require.ts'
 import { parseJson } from '../parsing/json-elements.ts'
 import { mediaTypeOf } from '../parsing/request-fields.ts'
-import type { ObjectSchema } from '../schemas/schemas.ts'
 import type { NodeHttpRequest } from './node-request.ts'
 import { checkBodyEncoding, collectBody } from './request-body.ts'
 

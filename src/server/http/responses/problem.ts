@@ -9,15 +9,17 @@
  * never see stack traces, file paths or the text of an unexpected error.
  */
 import { type ErrorCode, ErrorTable, ErrorTitles, type Outcome, SunwiseError } from '../../../base/errors.ts'
+import { integer, named, text } from '../../../base/json-schema.ts'
 import { encodeBase64Url } from '../parsing/base64.ts'
-import { integer, named, object, text } from '../schemas/schemas.ts'
+import { object } from '../schemas/schemas.ts'
 
 /** The media type of problem documents. */
 export const problemType = 'application/problem+json'
 
-export const problemSchema = named(
-  'Problem',
-  object(
+export const problemSchema = named('Problem', {
+  // Some codes have further members.
+  additionalProperties: true,
+  ...object(
     {
       type: text,
       title: text,
@@ -34,7 +36,7 @@ export const problemSchema = named(
     },
     ['type', 'title', 'status', 'code', 'detail', 'outcome', 'retryable'],
   ),
-)
+})
 
 /** The detail of an unexpected error. */
 export const internalDetail = 'An unexpected error occurred; search the log of the node for this request id'

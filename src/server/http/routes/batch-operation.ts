@@ -17,6 +17,7 @@
 
 import { durationExpected, isExpiryMs } from '../../../base/duration.ts'
 import { type ErrorCode, SunwiseError } from '../../../base/errors.ts'
+import { base64url, integer, listOf, named, type Schema, text } from '../../../base/json-schema.ts'
 import { quote, suggest } from '../../../base/suggestion.ts'
 import { ConnectionLimits, Limits } from '../../../config.ts'
 import { checkIdempotencyKey } from '../../../model/idempotency-key.ts'
@@ -30,31 +31,31 @@ import { checkContentType, parseContext } from '../parsing/request-fields.ts'
 import { checkKeyBytes } from '../parsing/target.ts'
 import { optionDescriptions } from '../schemas/option-descriptions.ts'
 import { identityOf, isWriteId, parseTtlMs, writeIdRule } from '../schemas/query.ts'
-import * as schemas from '../schemas/schemas.ts'
+import { base64, editMembers, object, ttl, writeId } from '../schemas/schemas.ts'
 
 type FieldType = {
   /** Describes the field in the OpenAPI document. */
-  readonly schema: schemas.Schema
+  readonly schema: Schema
   /** Parses a value that is not undefined. @throws SunwiseError */
   readonly parse: (value: unknown, name: string) => unknown
 }
 
 /** How JSON spells each type of option. */
 const fieldTypes = {
-  context: { schema: schemas.base64url, parse: (value, name) => parseContext(textOf(value, name, 'BAD_CONTEXT')!) },
-  etags: { schema: { oneOf: [schemas.text, schemas.listOf(schemas.text)] }, parse: etagsOf },
+  context: { schema: base64url, parse: (value, name) => parseContext(textOf(value, name, 'BAD_CONTEXT')!) },
+  etags: { schema: { oneOf: [text, listOf(text)] }, parse: etagsOf },
   star: {
     schema: { const: '*' },
     parse: (value, name) => (value === '*' ? value : refuse(`The field ${name} is not "*"`)),
   },
-  ttl: { schema: schemas.ttl, parse: ttlMsOf },
-  expiry: { schema: schemas.integer, parse: expiryOf },
-  contentType: { schema: schemas.text, parse: (value, name) => checkContentType(textOf(value, name, 'BAD_REQUEST')!) },
+  ttl: { schema: ttl, parse: ttlMsOf },
+  expiry: { schema: integer, parse: expiryOf },
+  contentType: { schema: text, parse: (value, name) => checkContentType(textOf(value, name, 'BAD_REQUEST')!) },
   // `incrementOperand` checks the parts of an increment together.
-  counter: { schema: { oneOf: [{ type: 'integer' }, schemas.text] }, parse: (value) => value },
-  idempotencyKey: { schema: schemas.text, parse: (value) => checkIdempotencyKey(value) },
+  counter: { schema: { oneOf: [{ type: 'integer' }, text] }, parse: (value) => value },
+  idempotencyKey: { schema: text, parse: (value) => checkIdempotencyKey(value) },
   identity: {
-    schema: schemas.writeId,
+    schema: writeId,
     parse: (value, name) => (isWriteId(value) ? value : refuse(`The field ${name} is not ${writeIdRule}`)),
   },
 } satisfies Readonly<Record<string, FieldType>>
@@ -108,19 +109,18 @@ function fieldTableOf(names: readonly OperationName[], options: typeof allOption
   return new Map(names.map((op) => [op, fieldsOf(op)]))
 }
 
-function schemaOf(id: string, names: readonly OperationName[], options: typeof allOptions): schemas.Schema {
-  const { text, base64, base64url } = schemas
-  const fields: Record<string, schemas.Schema> = {
+function schemaOf(id: string, names: readonly OperationName[], options: typeof allOptions): Schema {
+  const fields: Record<string, Schema> = {
     op: { enum: names },
     key: text,
     key64: base64url,
     value: { description: 'A string is stored as UTF-8. Other JSON is stored as it is written, as application/json' },
     value64: base64,
-    ...(names.includes('edit') && schemas.editParts),
+    ...(names.includes('edit') && editMembers),
   }
   for (const { name, http, type } of options)
     fields[http] = { ...fieldTypes[type].schema, description: optionDescriptions[name] }
-  return schemas.named(id, schemas.object(fields, ['op']))
+  return named(id, object(fields, ['op']))
 }
 
 const batchFields = fieldTableOf(batchOperations, allOptions)

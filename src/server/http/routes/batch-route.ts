@@ -9,6 +9,7 @@
  */
 
 import { SunwiseError } from '../../../base/errors.ts'
+import { integer, listOf, named, text } from '../../../base/json-schema.ts'
 import { checkQuorum } from '../../../cluster/quorum.ts'
 import { Limits } from '../../../config.ts'
 import type { RouteOption, WithAll } from '../../../model/request-options.ts'
@@ -31,7 +32,7 @@ import { valueBytesOf } from '../responses/stored-value.ts'
 import { type Route, responding, writeErrors } from '../route.ts'
 import { responseHeaders } from '../schemas/header-names.ts'
 import { parametersOf, type Query } from '../schemas/query.ts'
-import { integer, listOf, named, object, text, versionMembers } from '../schemas/schemas.ts'
+import { object, versionMembers } from '../schemas/schemas.ts'
 import { batchOperationOf, batchOperationSchema, operationsParser } from './batch-operation.ts'
 import { findBucket } from './key-routes.ts'
 import { readObjectBytes } from './list-page.ts'

@@ -3,6 +3,7 @@
  * types of a bucket's properties. The node thread checks that their values are consistent.
  */
 import { formatDurationMs } from '../../../base/duration.ts'
+import { integer, listOf, named, objectOf, text } from '../../../base/json-schema.ts'
 import { hasProperties } from '../../../cluster/topology/buckets.ts'
 import { errorOfRefusal } from '../../../cluster/topology/topology.ts'
 import type { RequestedBucketProperties } from '../../../model/bucket-shape.ts'
@@ -16,7 +17,7 @@ import { forbidden, withCaller } from '../requests/access.ts'
 import { bodySchema, ignored } from '../requests/json-body.ts'
 import { jsonResponse, type Route, responding, respondTagged, respondWith } from '../route.ts'
 import { parseTtlMs } from '../schemas/query.ts'
-import { flag, integer, listOf, named, object, positiveInteger, quorum, text, whole } from '../schemas/schemas.ts'
+import { flag, object, positiveInteger, quorum } from '../schemas/schemas.ts'
 import { findBucket } from './key-routes.ts'
 
 const path = '/v1/buckets/{bucket}'
@@ -99,7 +100,7 @@ const listBuckets: Route = {
   access: 'monitor',
   summary: 'Lists buckets with their properties and estimated sizes',
   responses: {
-    200: jsonResponse('The buckets that the user has a role in', whole(listMembers)),
+    200: jsonResponse('The buckets that the user has a role in', objectOf(listMembers)),
   },
   handle: listing(withSizes, ({ services, buckets }) => ({
     redisBucket: services.redisBucket ?? buckets.redisBucket,
@@ -111,7 +112,9 @@ const backUpBuckets: Route = {
   operationId: 'backUpBuckets',
   path: '/v1/backup/buckets',
   summary: 'Lists buckets for a backup: valueBytesMax is null unless a bucket sets it, and --redis-bucket is ignored',
-  responses: { 200: jsonResponse('The buckets, and the settings of the store', whole({ ...listMembers, etagBase })) },
+  responses: {
+    200: jsonResponse('The buckets, and the settings of the store', objectOf({ ...listMembers, etagBase })),
+  },
   handle: listing(
     () => (bucket) => ({ ...bucketJson(bucket), valueBytesMax: bucket.ownValueBytesMax ?? null }),
     ({ buckets: { redisBucket, etagBase } }) => ({ redisBucket, etagBase }),
@@ -133,7 +136,7 @@ const restoreSettings: Route<{ readonly redisBucket: string }> = {
     },
     ['redisBucket'],
   ),
-  responses: { 200: jsonResponse('The settings', whole({ redisBucket: text })) },
+  responses: { 200: jsonResponse('The settings', objectOf({ redisBucket: text })) },
   errors: ['CONFLICT', 'QUORUM_NOT_MET'],
   handle(request, { body: { redisBucket } }) {
     const respond = responding(request, () => respondWith(request, { redisBucket }))
@@ -148,7 +151,7 @@ const raiseETags: Route<{ readonly etagBase: number }> = {
   access: 'admin',
   summary: 'Makes all later ETags of strong keys exceed those of the store of a backup, and of earlier restores',
   body: bodySchema({ etagBase }, ['etagBase']),
-  responses: { 200: jsonResponse('The new base', whole({ etagBase })) },
+  responses: { 200: jsonResponse('The new base', objectOf({ etagBase })) },
   errors: ['CONFLICT', 'QUORUM_NOT_MET'],
   handle(request, { body }) {
     const { buckets } = request.httpContext

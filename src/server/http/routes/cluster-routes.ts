@@ -4,6 +4,7 @@
  */
 import { copyOf } from '../../../base/bytes.ts'
 import { type ErrorCode, SunwiseError } from '../../../base/errors.ts'
+import type { Schema } from '../../../base/json-schema.ts'
 import {
   type ChangeMode,
   type ClusterChange,
@@ -13,6 +14,7 @@ import {
   changeModes,
   type MemberIntent,
 } from '../../../cluster/admin-requests.ts'
+import { documents } from '../../../cluster/documents.ts'
 import { ClusterLimits, Limits } from '../../../config.ts'
 import { siteNameRule } from '../../../model/names.ts'
 import { parseEntityTags } from '../parsing/request-fields.ts'
@@ -20,9 +22,8 @@ import { KeyDecoder } from '../parsing/target.ts'
 import { bodySchema } from '../requests/json-body.ts'
 import type { NodeHttpRequest } from '../requests/node-request.ts'
 import { jsonResponse, type Route, responding, respondTagged } from '../route.ts'
-import { documents } from '../schemas/cluster-schemas.ts'
 import { parametersOf } from '../schemas/query.ts'
-import { flag, type Schema } from '../schemas/schemas.ts'
+import { flag } from '../schemas/schemas.ts'
 import { findBucket } from './key-routes.ts'
 
 const errors: readonly ErrorCode[] = ['CONFLICT', 'NOT_READY', 'OVERLOADED', 'TIMEOUT']

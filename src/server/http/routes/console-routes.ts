@@ -1,9 +1,9 @@
 /** Serves the web console. Its files hold no data, so they need no login. */
 
+import { text } from '../../../base/json-schema.ts'
 import { reasonsNotReady } from '../../services.ts'
 import type { NodeHttpRequest } from '../requests/node-request.ts'
 import type { Route, RouteResponse } from '../route.ts'
-import { text } from '../schemas/schemas.ts'
 import { type ConsoleFileName, consoleFile, consoleFiles } from './console-files.ts'
 
 /** Trusted types make the browser refuse `innerHTML`, so no mistake can turn a value into markup. */

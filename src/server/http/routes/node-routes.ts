@@ -1,13 +1,14 @@
 /** The routes that describe a node: its health checks, status, metrics, version and limits. */
 
+import { integer, listOf, named, text } from '../../../base/json-schema.ts'
+import { documents } from '../../../cluster/documents.ts'
 import { BucketLimits, ClusterLimits, Limits, transactionBytesMax } from '../../../config.ts'
 import { pipelineDepthMax } from '../../reply-queue.ts'
 import { missingQuorum, reasonsNotReady } from '../../services.ts'
 import type { NodeHttpRequest } from '../requests/node-request.ts'
 import { jsonResponse, type Route, responding, respondWith } from '../route.ts'
-import { documents } from '../schemas/cluster-schemas.ts'
 import { parametersOf } from '../schemas/query.ts'
-import { flag, integer, listOf, named, object, text, whole } from '../schemas/schemas.ts'
+import { flag, object } from '../schemas/schemas.ts'
 
 const health = named('Health', object({ ok: flag, reasons: listOf(text), warnings: listOf(text) }, ['ok', 'reasons']))
 // `isProbe` skips the checks of Host and query, which the requests of load balancers would fail.
@@ -118,9 +119,7 @@ export const nodeRoutes: readonly Route[] = [
     path: '/version',
     access: 'monitor',
     summary: 'Returns the version and the id of the node',
-    responses: {
-      200: jsonResponse('The version', whole({ name: text, version: text, api: text, nodeId: text })),
-    },
+    responses: { 200: jsonResponse('The version', documents.version) },
     handle(request) {
       const { version, nodeId } = request.httpContext.services
       respondWith(request, { name: 'sunwise', version, api: 'v1', nodeId })

@@ -5,6 +5,7 @@
  */
 
 import { SunwiseError } from '../../../base/errors.ts'
+import { listOf } from '../../../base/json-schema.ts'
 import { BucketLimits, Limits } from '../../../config.ts'
 import { checkIdempotencyKey } from '../../../model/idempotency-key.ts'
 import type { IdentityOption, RouteOption, WithAll } from '../../../model/request-options.ts'
@@ -18,7 +19,6 @@ import { type BodySink, checkBodyEncoding } from '../requests/request-body.ts'
 import { type SentResult, writeResults } from '../responses/batch-results.ts'
 import { type Route, responding, writeErrors } from '../route.ts'
 import { identityOf, parametersOf, type Query } from '../schemas/query.ts'
-import { listOf } from '../schemas/schemas.ts'
 import { transactionOperationOf, transactionOperationSchema } from './batch-operation.ts'
 import { parsingOperations, readOperations, resultSchema, runOperations } from './batch-route.ts'
 import { findBucket } from './key-routes.ts'

@@ -4,6 +4,7 @@
  * and only the response that creates a token contains its secret.
  */
 import { type ErrorCode, SunwiseError } from '../../../base/errors.ts'
+import { integer, listOf, named, objectOf, text } from '../../../base/json-schema.ts'
 import {
   describeToken,
   describeUser,
@@ -23,7 +24,7 @@ import { authorize, forbidden, withCaller } from '../requests/access.ts'
 import { bodySchema, ignored } from '../requests/json-body.ts'
 import type { NodeHttpRequest } from '../requests/node-request.ts'
 import { jsonResponse, type Route, responding, respondWith } from '../route.ts'
-import { flag, integer, listOf, named, text, whole } from '../schemas/schemas.ts'
+import { flag } from '../schemas/schemas.ts'
 
 const errors: readonly ErrorCode[] = ['BAD_USER', 'CONFLICT', 'NOT_READY', 'OVERLOADED', 'QUORUM_NOT_MET', 'TIMEOUT']
 
@@ -53,8 +54,8 @@ const unconfirmed = {
   ...listOf(text),
   description: 'Names of the members that have not applied the change yet. They apply it when they return',
 }
-const changed = named('UsersChanged', whole({ unconfirmed }))
-const changedUser = named('ChangedUser', whole({ ...userMembers, unconfirmed }))
+const changed = named('UsersChanged', objectOf({ unconfirmed }))
+const changedUser = named('ChangedUser', objectOf({ ...userMembers, unconfirmed }))
 
 const usersOf = (request: NodeHttpRequest) => request.httpContext.services.users
 
@@ -102,7 +103,7 @@ const getMe: Route = {
   responses: {
     200: jsonResponse(
       'The user of the credentials',
-      whole({
+      objectOf({
         ...userMembers,
         etag: { ...etag, type: ['string', 'null'] },
         isOpen: { ...flag, description: 'The store has no users, so every caller is an admin' },
@@ -124,7 +125,7 @@ const postSession: Route = {
   access: 'monitor',
   summary: 'Exchanges your password or token for a session, which expires',
   responses: {
-    201: jsonResponse('Created. Send it as `Bearer SESSION`', whole({ session: text, expiresAtMs: integer })),
+    201: jsonResponse('Created. Send it as `Bearer SESSION`', objectOf({ session: text, expiresAtMs: integer })),
   },
   errors: ['USER_NOT_FOUND'],
   handle: (request) =>
@@ -145,7 +146,7 @@ const listUsers: Route = {
   path: '/v1/users',
   access: 'admin',
   summary: 'Lists users and their roles',
-  responses: { 200: jsonResponse('All users', whole({ users: listOf(whole({ ...userMembers, etag })) })) },
+  responses: { 200: jsonResponse('All users', objectOf({ users: listOf(objectOf({ ...userMembers, etag })) })) },
   handle: (request) =>
     respondWith(request, {
       users: usersOf(request)
@@ -228,7 +229,9 @@ const listTokens: Route = {
   path: '/v1/tokens',
   access: 'monitor',
   summary: 'Lists your own tokens. An admin gets those of all users',
-  responses: { 200: jsonResponse('The tokens, without their secrets', whole({ tokens: listOf(whole(tokenMembers)) })) },
+  responses: {
+    200: jsonResponse('The tokens, without their secrets', objectOf({ tokens: listOf(objectOf(tokenMembers)) })),
+  },
   handle: (request) =>
     withCaller(request, (caller) => {
       const tokens = usersOf(request)
@@ -252,7 +255,7 @@ const postToken: Route<{ readonly user?: string; readonly description?: string }
   responses: {
     201: jsonResponse(
       'Created. No other response has the secret',
-      whole({ ...tokenMembers, token: text, unconfirmed }),
+      objectOf({ ...tokenMembers, token: text, unconfirmed }),
     ),
   },
   errors: [...errors, 'PRECONDITION_FAILED', 'USER_NOT_FOUND'],
@@ -299,9 +302,9 @@ const backUpUsers: Route = {
   responses: {
     200: jsonResponse(
       'Keep this secret: passwords can be guessed against their hashes',
-      whole({
-        users: listOf(whole({ ...userMembers, passwordHash })),
-        tokens: listOf(whole({ ...tokenMembers, hash: tokenHash })),
+      objectOf({
+        users: listOf(objectOf({ ...userMembers, passwordHash })),
+        tokens: listOf(objectOf({ ...tokenMembers, hash: tokenHash })),
       }),
     ),
   },

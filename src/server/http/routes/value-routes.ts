@@ -1,8 +1,9 @@
 /** Declares the routes of single keys. Their handlers are in key-routes.ts, which the fast path also calls. */
 
+import { integer, listOf, named, text } from '../../../base/json-schema.ts'
 import { type Route, readErrors, writeErrors } from '../route.ts'
 import { keyParameters } from '../schemas/query.ts'
-import { base64, binary, editParts, integer, listOf, named, object, text } from '../schemas/schemas.ts'
+import { base64, binary, editMembers, object } from '../schemas/schemas.ts'
 import { handleKey } from './key-routes.ts'
 
 const path = '/v1/kv/{bucket}/{key}'
@@ -15,7 +16,7 @@ const anyBytes = {
   'application/octet-stream': binary,
   '*/*': { description: 'A value of any content type, such as JSON' },
 }
-const totals = { 'application/json': editParts.increment }
+const totals = { 'application/json': editMembers.increment }
 const siblings = named(
   'Siblings',
   listOf(
@@ -121,7 +122,7 @@ export const valueRoutes: readonly Route[] = [
     access: 'write',
     summary: 'Changes members of a set or fields of a map, in a merging bucket',
     query: keyParameters.edit,
-    streamedBody: { 'application/json': named('Changes', object(editParts, [])) },
+    streamedBody: { 'application/json': named('Changes', object(editMembers, [])) },
     responses: {
       200: {
         description: 'Changed; the body has the totals of the fields that were incremented',

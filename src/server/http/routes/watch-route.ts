@@ -5,6 +5,7 @@
  * then gets the current state.
  */
 import { SunwiseError } from '../../../base/errors.ts'
+import { text } from '../../../base/json-schema.ts'
 import { anonymous } from '../../../cluster/topology/requester.ts'
 import type { WatchConsumer, WatcherEvent } from '../../../cluster/watch/watcher.ts'
 import type { Watch } from '../../../cluster/watch/watchers.ts'
@@ -21,7 +22,6 @@ import type { ResponseSource, StreamConnection } from '../responses/stream-conne
 import { type EncodedEvent, type EventForm, eventText, formOf, heartbeat } from '../responses/watch-events.ts'
 import { type Route, readErrors } from '../route.ts'
 import { parametersOf, type Query } from '../schemas/query.ts'
-import { text } from '../schemas/schemas.ts'
 import { findBucket } from './key-routes.ts'
 
 const eventsType = 'text/event-stream'

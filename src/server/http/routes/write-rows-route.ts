@@ -1,5 +1,6 @@
 /** `POST /v1/rows/{bucket}`: writes a page of rows for a restore (buckets/row-writes.ts). */
 import { SunwiseError } from '../../../base/errors.ts'
+import { integer, listOf, objectOf } from '../../../base/json-schema.ts'
 import { checkRows, type WrittenRows, writeRows } from '../../../buckets/row-writes.ts'
 import { rowsContentType, rowsPageBytes } from '../../../cluster/bulk/rows.ts'
 import { versionSetBytesMax } from '../../../config.ts'
@@ -13,7 +14,7 @@ import type { NodeHttpRequest } from '../requests/node-request.ts'
 import { checkBodyEncoding, collectBody } from '../requests/request-body.ts'
 import { problemOfError, problemSchema } from '../responses/problem.ts'
 import { jsonResponse, type Route, responding, respondWith, writeErrors } from '../route.ts'
-import { binary, flag, integer, listOf, whole } from '../schemas/schemas.ts'
+import { binary, flag } from '../schemas/schemas.ts'
 import { findBucket } from './key-routes.ts'
 
 const loadBytesMin = 64 * 1024
@@ -30,13 +31,13 @@ export const writeRowsRoute: Route = {
   responses: {
     200: jsonResponse(
       'How many rows were stored as tables, were put, were deletions, or had expired, and the indices of the others',
-      whole({
+      objectOf({
         loaded: integer,
         put: integer,
         deleted: integer,
         expired: integer,
         isCongested: flag,
-        failures: listOf(whole({ problem: problemSchema, rows: listOf(integer) })),
+        failures: listOf(objectOf({ problem: problemSchema, rows: listOf(integer) })),
       }),
     ),
   },

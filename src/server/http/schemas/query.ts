@@ -16,6 +16,7 @@ import {
   withSpaces,
 } from '../../../base/duration.ts'
 import { type ErrorCode, SunwiseError } from '../../../base/errors.ts'
+import { base64url, type Schema } from '../../../base/json-schema.ts'
 import { quote, suggest } from '../../../base/suggestion.ts'
 import { Limits } from '../../../config.ts'
 import { levelNames } from '../../../model/names.ts'
@@ -24,7 +25,7 @@ import type { QuorumLevel, WriteIdentity } from '../../../model/requests.ts'
 import { decodeBase64Url } from '../parsing/base64.ts'
 import { decodePercent } from '../parsing/target.ts'
 import { optionDescriptions } from './option-descriptions.ts'
-import { base64url, duration, quorum, type Schema, ttl, writeId } from './schemas.ts'
+import { duration, quorum, ttl, writeId } from './schemas.ts'
 
 type ParameterOption = OptionNameIn<'routes'>
 type Parsers = typeof parameterTypes

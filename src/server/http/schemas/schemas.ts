@@ -1,26 +1,14 @@
 /** JSON Schema fragments that several routes share. The fast path also loads this file, so it imports no validator. */
+import { base64url, boolean, integer, listOf, type ObjectSchema, text } from '../../../base/json-schema.ts'
 import { levelNames } from '../../../model/names.ts'
-
-/**
- * A JSON Schema. In a request body, a field's `description` is also part of its error message, "The
- * field x is not DESCRIPTION" (json-body.ts).
- */
-export type Schema = Readonly<Record<string, unknown>>
-export type ObjectSchema = Schema & {
-  readonly properties: Readonly<Record<string, Schema>>
-  readonly required: readonly string[]
-}
 
 /** Without `additionalProperties`, some generators of clients allow only an empty object. */
 export const anyObject = { type: 'object', additionalProperties: true }
-export const text = { type: 'string' }
-export const integer = { type: 'integer', minimum: 0 }
-export const flag = { type: 'boolean', description: 'true or false' }
+export const flag = { ...boolean, description: 'true or false' }
 export const base64 = { type: 'string', contentEncoding: 'base64' }
 /** A body of raw bytes. Without the format, a generated client would encode it as JSON. */
 export const binary = { type: 'string', format: 'binary' }
 export const writeId = { type: 'integer', minimum: 1, maximum: Number.MAX_SAFE_INTEGER } as const
-export const base64url = { type: 'string', pattern: '^[A-Za-z0-9_-]*$' }
 /** Only the form. `parseDurationMs` knows the units. */
 export const duration = { type: 'string', pattern: '^([0-9]{1,16}(\\.[0-9]{1,20})? ?[A-Za-z]{1,12} ?){1,6}$' }
 export const ttl = { anyOf: [duration, { const: 'none' }] }
@@ -38,18 +26,6 @@ export const quorum = {
 /** Returns the schema of an object that may gain further fields. */
 export function object(properties: ObjectSchema['properties'], required: readonly string[] = []): ObjectSchema {
   return { type: 'object', properties, required }
-}
-
-/** Returns the schema of an object that has all these members. */
-export const whole = (members: ObjectSchema['properties']): ObjectSchema => object(members, Object.keys(members))
-
-export function listOf(items: Schema): Schema {
-  return { type: 'array', items }
-}
-
-/** Names a schema, so that the OpenAPI document lists it once as a component and refers to it. */
-export function named($id: string, schema: Schema): Schema {
-  return { $id, ...schema }
 }
 
 /** The members that describe a value in JSON. */
@@ -70,7 +46,7 @@ export const versionMembers = {
 }
 
 /** The parts of an edit. */
-export const editParts = {
+export const editMembers = {
   add: { ...listOf(text), description: 'Members to add to a set' },
   remove: { ...listOf(text), description: 'Members or fields to remove' },
   set: { ...anyObject, description: 'The new values of fields of a map: any JSON values' },
