@@ -13,6 +13,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import { noMemoryForValue } from '../../cluster/request-errors.ts'
 import { Limits } from '../../config.ts'
 import { type Clock, sharedMsOf } from '../../env.ts'
+import type { RouteOption, WithAll } from '../../model/request-options.ts'
 import type {
   BatchRequestOptions,
   Callback,
@@ -47,6 +48,7 @@ type Group = {
   next: Group | undefined
 }
 
+type ReadOption = RouteOption<'get'> & RouteOption<'batch'>
 const noOptions: WriteRequestOptions = {}
 /** Maximum number of operations of one batch in flight to other nodes. The others wait in order. */
 const underWayMax = 256
@@ -167,7 +169,8 @@ class Batch {
     if (op === 'get') {
       const { r, user } = this.#options
       if (!this.#reserve(0)) return this.#settle(index, this.#failedRead(noMemoryForValue))
-      return get(key, { r, timeoutMs, user, reserve: this.#reserve }, (error, response) =>
+      const options = { r, timeoutMs, user, reserve: this.#reserve } satisfies WithAll<ReadOptions, ReadOption>
+      return get(key, options, (error, response) =>
         this.#settle(index, error === undefined ? this.#read(response!) : this.#failedRead(error)),
       )
     }

@@ -11,11 +11,7 @@ type Sender = {
 }
 
 /** Reads hashes and sets in the form that commands need, and not as the JSON that HTTP returns. */
-export const readOptionsOf = ({ caller, timeoutMs }: Sender) => ({
-  isStoredForm: true,
-  user: caller?.name,
-  timeoutMs,
-})
+export const readOptionsOf = ({ caller, timeoutMs }: Sender) => ({ isStoredForm: true, user: caller?.name, timeoutMs })
 
 /** For a read whose value is used only during its callback, whatever its size. */
 export const borrowingOptionsOf = ({ caller, timeoutMs }: Sender) => ({
