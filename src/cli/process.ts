@@ -52,14 +52,9 @@ if (process.channel !== undefined) process.once('disconnect', () => process.kill
 if (/--endpoint[= ]\S*@|:\/\/.*@/s.test(process.argv.join(' '))) process.title = 'sunwise'
 
 // Loaded only by the commands that need them.
-const startServer: StartServer = async (options) => {
-  const { startServer: start } = await import('../node/server.ts')
-  return start({ ...options, devLink: devLinkOfParent() })
-}
-const deepCheck: DeepCheck = async (directory) => {
-  const { deepCheck: check } = await import('./node/deep-check.ts')
-  return check(directory)
-}
+const startServer: StartServer = async (options) =>
+  (await import('../node/server.ts')).startServer({ ...options, devLink: devLinkOfParent() })
+const deepCheck: DeepCheck = async (directory) => (await import('./node/deep-check.ts')).deepCheck(directory)
 
 const code = await runCommandLine(process.argv.slice(2), terminal, { startServer, deepCheck })
 // Wait until output to a pipe is written. A server does not wait, because its reader may be gone.

@@ -25,6 +25,11 @@ export type OutputFormat = 'text' | 'json'
 /** The parsed values of all settings. */
 export type SettingValues = { readonly [Name in SettingName]: NonNullable<ReturnType<Rows[Name]['parse']>> }
 
+/** The settings that a command line has as flags, unparsed, and `--config`. */
+export type SettingFlags = { readonly config?: string } & {
+  readonly [Name in SettingName]?: Rows[Name]['argument'] extends string ? string : true
+}
+
 /** The name of a setting, which is also its key in the configuration file. */
 export type SettingName = keyof Rows
 type Rows = typeof rows
@@ -398,7 +403,7 @@ export type SettingSources = {
   /** The parsed configuration file, with its path for error messages. Undefined if there is none. */
   readonly file?: { readonly path: string; readonly content: unknown } | undefined
   /** Defaults of this command that differ from the table. */
-  readonly fallbacks?: Partial<Record<SettingName, string>>
+  readonly fallbacks?: Partial<Record<SettingName, string>> | undefined
 }
 
 /** The values of all settings. A value is undefined if it was not given and has no default. */

@@ -60,7 +60,7 @@ type Choice = {
 
 /** Removes nothing unless the new backup is complete. @throws DISK_FULL, DIRECTORY_UNUSABLE, or an error of the store */
 export async function addBackup(
-  context: CommandContext,
+  context: CommandContext<'backupCreate'>,
   directory: string,
   { keep, isIncremental, isFull }: WantedBackup,
   signal: AbortSignal,

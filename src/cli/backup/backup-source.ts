@@ -3,7 +3,7 @@ import { existsSync, statSync } from 'node:fs'
 import { SunwiseError } from '../../base/errors.ts'
 import { shellWord } from '../../base/suggestion.ts'
 import { existsReadable } from '../../node/data-directory/directory-access.ts'
-import { type CommandContext, parsedOption, textOption } from '../command-context.ts'
+import { type CommandContext, parsedOption } from '../command-context.ts'
 import { integerFrom } from '../settings.ts'
 import { fileIn, fileOf, type ListedBackup, readBackups, recordedFullOf } from './backup-directory.ts'
 import { isDamage } from './backup-frame-reader.ts'
@@ -23,20 +23,22 @@ export type BackupSource = {
 
 const badConfig = (message: string): SunwiseError => new SunwiseError('BAD_CONFIG', message)
 
-export const isSalvage = ({ options }: CommandContext): boolean => options['salvage'] === true
+type SourceContext = CommandContext<'backupVerify' | 'backupRestore' | 'backupExport'>
+
+export const isSalvage = ({ options }: SourceContext): boolean => 'salvage' in options && options.salvage === true
 
 /** A path that does not exist counts as an empty directory. @throws BAD_CONFIG if a flag does not fit the path */
-export function isDirectoryOfBackups(context: CommandContext, path: string): boolean {
+export function isDirectoryOfBackups(context: SourceContext, path: string): boolean {
   const isDirectory = path !== '-' && (!existsReadable(path) || statSync(path).isDirectory())
-  if (!isDirectory && textOption(context, 'number') !== undefined)
+  if (!isDirectory && context.options.number !== undefined)
     throw badConfig(`--number chooses a backup in a directory, but "${path}" is none. Leave it out`)
-  if (isDirectory && existsSync(path) && textOption(context, 'increment') !== undefined)
+  if (isDirectory && existsSync(path) && context.options.increment !== undefined)
     throw badConfig(`--increment needs a file or "-", but "${path}" is a directory. Choose its backup with --number`)
   return isDirectory
 }
 
 /** Returns the backup of --number, or else all backups of a directory. @throws BAD_CONFIG if there is none */
-export async function chooseBackups(context: CommandContext, directory: string): Promise<ListedBackup[]> {
+export async function chooseBackups(context: SourceContext, directory: string): Promise<ListedBackup[]> {
   const wanted = parsedOption(context, 'number', integerFrom(1), 'a backup number from "backup list"')
   const backups = (await readBackups(directory)).filter(({ number }) => number === (wanted ?? number))
   if (backups.length > 0) return backups
@@ -59,11 +61,11 @@ function doubtAbout(backups: readonly ListedBackup[], newest: ListedBackup): str
 }
 
 /** Returns the backup of --number, or the latest one. @throws BAD_CONFIG if there is none, or a doubt which it is */
-async function chooseBackup(context: CommandContext, directory: string): Promise<ListedBackup> {
+async function chooseBackup(context: SourceContext, directory: string): Promise<ListedBackup> {
   const backups = await chooseBackups(context, directory)
   const last = backups.at(-1)!
   const byTime = backups.toSorted((a, b) => (a.createdMs ?? 0) - (b.createdMs ?? 0))
-  const doubt = textOption(context, 'number') === undefined ? doubtAbout(backups, byTime.at(-1)!) : undefined
+  const doubt = context.options.number === undefined ? doubtAbout(backups, byTime.at(-1)!) : undefined
   if (doubt === undefined) return last
   const latestOfStores = new Map(byTime.map((backup) => [backup.storeId, backup]))
   const shown = new Set([last, ...latestOfStores.values(), ...byTime.slice(-choicesShown)])
@@ -75,7 +77,7 @@ async function chooseBackup(context: CommandContext, directory: string): Promise
 }
 
 /** In a directory, uses `chooseBackup`. @throws BAD_CONFIG, or why the backup is unusable */
-export async function backupSourceOf(context: CommandContext, path: string): Promise<BackupSource> {
+export async function backupSourceOf(context: SourceContext, path: string): Promise<BackupSource> {
   if (isDirectoryOfBackups(context, path)) {
     const backup = await chooseBackup(context, path)
     if ('error' in backup && !isSalvage(context)) throw backup.error
@@ -93,8 +95,8 @@ export async function backupSourceOf(context: CommandContext, path: string): Pro
   return { file: undefined, open: () => BackupReader.open(stdin, 'on standard input'), incrementFile }
 }
 
-async function incrementFileOf(context: CommandContext): Promise<string | undefined> {
-  const file = textOption(context, 'increment')
+async function incrementFileOf(context: SourceContext): Promise<string | undefined> {
+  const file = context.options.increment
   if (file === undefined) return undefined
   const refuse = (why: string): SunwiseError => badConfig(`Cannot use "${file}" as --increment: ${why}`)
   if (file !== '-' && !existsReadable(file)) throw refuse('it does not exist. Name the file of the increment')

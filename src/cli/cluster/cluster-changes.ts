@@ -16,7 +16,8 @@ import type { ClusterChangeName } from '../../cluster/admin-requests.ts'
 import { changesBetween } from '../../cluster/cluster-version.ts'
 import type { StatusNote } from '../../cluster/status.ts'
 import { ClusterLimits, Limits } from '../../config.ts'
-import { type CommandContext, clientOf, hasSeveralNodes, textOption } from '../command-context.ts'
+import { type CommandContext, clientOf, hasSeveralNodes } from '../command-context.ts'
+import type { CommandOptions } from '../commands.ts'
 import { blockedText, type Row, rowsOf, show } from '../document.ts'
 import { formatBytes, formatCount, formatDuration } from '../quantity.ts'
 import { integerFrom } from '../settings.ts'
@@ -25,6 +26,8 @@ import { textTable } from '../text-table.ts'
 import { NodeNames } from './node-names.ts'
 
 const pollMs = 250
+
+type ChangeContext = CommandContext & { readonly options: Record<'dryRun' | 'yes', boolean | undefined> }
 
 /** Returns the ids of the nodes that the words name, and their comma-separated names. */
 async function nodesOf(
@@ -50,7 +53,7 @@ function notesText(plan: Row): string {
  * has confirmed it. `--yes` accepts any risks, so its change has no condition.
  * @throws SunwiseError `BAD_CONFIG` without a confirmation
  */
-async function confirm(context: CommandContext, plan: Row): Promise<string | undefined> {
+async function confirm(context: ChangeContext, plan: Row): Promise<string | undefined> {
   const { terminal, output, options } = context
   const risks = plan['isPossible'] === true ? rowsOf(plan, 'risks') : []
   if (risks.length === 0) return undefined
@@ -58,16 +61,16 @@ async function confirm(context: CommandContext, plan: Row): Promise<string | und
     const label = styled(terminal, terminal.stderr, 'yellow', 'risk:')
     for (const { why } of risks) note(terminal, `${label} ${why}`)
     // With --yes, the notes follow the result.
-    if (options['yes'] !== true && notesText(plan) !== '') note(terminal, notesText(plan).trimEnd())
+    if (options.yes !== true && notesText(plan) !== '') note(terminal, notesText(plan).trimEnd())
   }
-  if (options['yes'] === true) return undefined
+  if (options.yes === true) return undefined
   if ((await readLine(terminal, 'Type yes to continue: ')) === 'yes') return etagOf(plan)
   throw new SunwiseError('BAD_CONFIG', 'Nothing was changed: pass --yes to accept these risks', { extra: { risks } })
 }
 
 /** Makes or previews a change and prints the result. */
 async function change(
-  context: CommandContext,
+  context: ChangeContext,
   client: HttpClient,
   name: ClusterChangeName,
   body: Row,
@@ -77,7 +80,7 @@ async function change(
   // The removal of a lost site may lose less once the home has moved. The risks are then those that remain.
   const afterHomeMove = preview['afterHomeMove'] as { readonly home: string; readonly risks: Row[] } | undefined
   const plan = afterHomeMove === undefined ? preview : { ...preview, risks: afterHomeMove.risks }
-  if (context.options['dryRun'] === true) {
+  if (context.options.dryRun === true) {
     if (plan['isPossible'] !== true) throw new SunwiseError('CONFLICT', String(plan['why']))
     const names = await NodeNames.of(client)
     return await show(context, plan, () => planText(plan, names))
@@ -119,8 +122,7 @@ async function moveHome(
 }
 
 /** Returns `--site`, which takes the place of nodes. Only the flag counts: the variable is a node's own site. */
-function siteOption(context: CommandContext, nodes: readonly string[]): string | undefined {
-  const site = textOption(context, 'site')
+function siteOption({ site }: CommandOptions['clusterAdd' | 'clusterRemove'], nodes: string[]): string | undefined {
   if (site === undefined || nodes.length === 0) return site
   throw new SunwiseError('BAD_CONFIG', '--site stands for all nodes of a site: give either nodes or --site')
 }
@@ -130,7 +132,7 @@ export async function clusterInitCommand(context: CommandContext): Promise<void>
   if (hasSeveralNodes(context))
     throw new SunwiseError('BAD_CONFIG', 'Cannot tell which node should found the cluster: give one --endpoint')
   const founded = (await clientOf(context).changeCluster('init')) as Row
-  const { dataDir } = context.options
+  const { dataDir } = context.settingFlags
   const where = typeof dataDir === 'string' ? ` --data-dir ${shellWord(dataDir)}` : ''
   const next = `the other nodes join it now: see sunwise status${where}`
   await show(context, founded, () => `founded cluster ${founded['clusterId']}; ${next}\n`)
@@ -156,8 +158,8 @@ export async function clusterUpgradeCommand(context: CommandContext): Promise<vo
 }
 
 /** Adds waiting nodes, a site, or the node at the endpoint. */
-export async function clusterAddCommand(context: CommandContext, ...nodes: string[]): Promise<void> {
-  const site = siteOption(context, nodes)
+export async function clusterAddCommand(context: CommandContext<'clusterAdd'>, ...nodes: string[]): Promise<void> {
+  const site = siteOption(context.options, nodes)
   if (site === undefined && nodes.length === 0 && hasSeveralNodes(context)) {
     throw new SunwiseError('BAD_CONFIG', 'Cannot tell which node should join: name it, or give only its --endpoint')
   }
@@ -169,14 +171,14 @@ export async function clusterAddCommand(context: CommandContext, ...nodes: strin
 }
 
 /** Lets nodes hand over their data and leave. */
-export async function clusterLeaveCommand(context: CommandContext, ...nodes: string[]): Promise<void> {
+export async function clusterLeaveCommand(context: ChangeContext, ...nodes: string[]): Promise<void> {
   const client = clientOf(context)
   const { nodeIds, names } = await nodesOf(client, nodes, 'normal')
   await change(context, client, 'leave', { nodeIds }, `${names} ${nodeIds.length === 1 ? 'leaves' : 'leave'}`)
 }
 
 /** Cancels the removal or replacement of a node. */
-export async function clusterStayCommand(context: CommandContext, node: string): Promise<void> {
+export async function clusterStayCommand(context: ChangeContext, node: string): Promise<void> {
   const client = clientOf(context)
   const names = await NodeNames.of(client)
   const nodeId = names.idOf(node, 'leaving')
@@ -184,7 +186,7 @@ export async function clusterStayCommand(context: CommandContext, node: string):
 }
 
 /** Replaces a node with a waiting one. */
-export async function clusterReplaceCommand(context: CommandContext, node: string, by: string): Promise<void> {
+export async function clusterReplaceCommand(context: ChangeContext, node: string, by: string): Promise<void> {
   const client = clientOf(context)
   const names = await NodeNames.of(client)
   const body = { nodeId: names.idOf(node, 'normal'), by: names.idOf(by, 'waiting') }
@@ -192,12 +194,15 @@ export async function clusterReplaceCommand(context: CommandContext, node: strin
 }
 
 /** Removes nodes that are down and will not come back, evicted or waiting nodes, or a site. */
-export async function clusterRemoveCommand(context: CommandContext, ...nodes: string[]): Promise<void> {
-  const site = siteOption(context, nodes)
+export async function clusterRemoveCommand(
+  context: CommandContext<'clusterRemove'>,
+  ...nodes: string[]
+): Promise<void> {
+  const site = siteOption(context.options, nodes)
   if (site === undefined && nodes.length === 0)
     throw new SunwiseError('BAD_CONFIG', 'Nothing to remove: give nodes or --site')
   const client = clientOf(context)
-  const force = context.options['force'] === true
+  const force = context.options.force === true
   if (site !== undefined) {
     const done = `the site ${site} ${force ? 'is removed' : 'leaves'}`
     return await change(context, client, 'remove-site', { site, force }, done)
@@ -213,12 +218,12 @@ export async function clusterRemoveCommand(context: CommandContext, ...nodes: st
 }
 
 /** Changes the weight or the zone of a node. */
-export async function clusterAdjustCommand(context: CommandContext, node: string): Promise<void> {
+export async function clusterAdjustCommand(context: CommandContext<'clusterAdjust'>, node: string): Promise<void> {
   const client = clientOf(context)
   const { weight, withoutZone } = context.options
-  if (withoutZone === true && context.options['zone'] !== undefined)
+  if (withoutZone === true && context.options.zone !== undefined)
     throw new SunwiseError('BAD_CONFIG', '--zone and --without-zone contradict each other: give only one of them')
-  const zone = withoutZone === true ? '' : textOption(context, 'zone')
+  const zone = withoutZone === true ? '' : context.options.zone
   if (weight === undefined && zone === undefined)
     throw new SunwiseError('BAD_CONFIG', 'Nothing to change: give --weight or --zone')
   const names = await NodeNames.of(client)
@@ -232,7 +237,7 @@ export async function clusterAdjustCommand(context: CommandContext, node: string
 }
 
 /** Shows or sets the replication factor. */
-export async function clusterReplicasCommand(context: CommandContext, count: string | undefined): Promise<void> {
+export async function clusterReplicasCommand(context: ChangeContext, count: string | undefined): Promise<void> {
   const client = clientOf(context)
   if (count === undefined) {
     const { replicationFactor } = (await client.cluster('cluster')) as Row
@@ -271,8 +276,8 @@ export async function clusterHealAfterCommand(context: CommandContext, duration:
 }
 
 /** Shows or moves the home site of strong buckets. */
-export async function clusterHomeCommand(context: CommandContext, site: string | undefined): Promise<void> {
-  const spans = context.options['span'] === true
+export async function clusterHomeCommand(context: CommandContext<'clusterHome'>, site?: string): Promise<void> {
+  const spans = context.options.span === true
   if (site === undefined && spans) throw new SunwiseError('BAD_CONFIG', '--span needs a home: give the name of a site')
   const client = clientOf(context)
   const textOf = (home: unknown, isSpanning: unknown): string => `${home}${isSpanning ? ' (spanning all sites)' : ''}`

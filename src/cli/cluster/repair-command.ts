@@ -13,10 +13,10 @@ const pollMs = 250
 const silentMsMax = 5000
 
 /** Starts the comparison, and waits for its end unless `--no-wait` is given. */
-export async function repairCommand(context: CommandContext): Promise<void> {
+export async function repairCommand(context: CommandContext<'repair'>): Promise<void> {
   const client = clientOf(context)
   const started = (await client.repair()) as Row
-  if (context.options['wait'] === false)
+  if (context.options.wait === false)
     return show(context, started, () => 'the repair has started; see "sunwise status" for its progress\n')
   const startedMs = performance.now()
   let task: Task | undefined

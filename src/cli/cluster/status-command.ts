@@ -20,9 +20,9 @@ import { textTable } from '../text-table.ts'
 const pollMs = { wait: 250, watch: 1000 }
 const colors = { ok: 'green', busy: 'green', warning: 'yellow', critical: 'red' } as const
 
-export async function statusCommand(context: CommandContext): Promise<ExitCode> {
+export async function statusCommand(context: CommandContext<'status'>): Promise<ExitCode> {
   const waitMs = durationOption(context, 'wait')
-  const watches = context.options['watch'] === true
+  const watches = context.options.watch === true
   if (watches && waitMs !== undefined)
     throw new SunwiseError('BAD_CONFIG', '--watch never ends and --wait does: give only one of them')
   const client = clientOf(context)

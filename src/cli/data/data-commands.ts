@@ -15,15 +15,8 @@ import { Limits } from '../../config.ts'
 import { checkIdempotencyKey } from '../../model/idempotency-key.ts'
 import { DefaultType } from '../../model/versions/content-types.ts'
 import { editParts, incrementOperand } from '../../model/write-kinds.ts'
-import {
-  type CommandContext,
-  clientOf,
-  durabilityOption,
-  levelOption,
-  parsedOption,
-  textOption,
-  ttlOption,
-} from '../command-context.ts'
+import type { CommandContext } from '../command-context.ts'
+import { clientOf, durabilityOption, levelOption, parsedOption, ttlOption } from '../command-context.ts'
 import { LinePrinter } from '../line-printer.ts'
 import { parseTimeMs } from '../quantity.ts'
 import { integerFrom } from '../settings.ts'
@@ -36,8 +29,8 @@ import { decodeBase64 } from './import-record.ts'
 const replacement = '\ufffd'
 
 /** Returns the key in an argument: its UTF-8 bytes, or with `--key64` the decoded bytes. */
-function keyOf(context: CommandContext, argument: string): string | Uint8Array {
-  if (context.options['key64'] !== true) {
+function keyOf(context: { options: { key64: boolean | undefined } }, argument: string): string | Uint8Array {
+  if (context.options.key64 !== true) {
     if (!argument.includes(replacement)) return argument
     throw new SunwiseError('BAD_KEY', 'The key is not UTF-8 or has U+FFFD; give it in base64url with --key64')
   }
@@ -54,13 +47,12 @@ const valueMembers = (stored: PlainValue): Record<string, unknown> => ({
 })
 
 /** Prints the value of a key. @throws SunwiseError `NOT_FOUND` */
-export async function getCommand(context: CommandContext, argument: string): Promise<void> {
+export async function getCommand(context: CommandContext<'get'>, argument: string): Promise<void> {
   const key = keyOf(context, argument)
-  const wantsAll = context.options['all'] === true
-  const { terminal } = context
+  const { terminal, options } = context
   const r = levelOption(context, 'r')
   const client = clientOf(context)
-  const entry = await client.transport().get(key, { r, siblings: wantsAll ? undefined : 'winner' }, unchanged)
+  const entry = await client.transport().get(key, { r, siblings: options.all ? undefined : 'winner' }, unchanged)
   if (entry.receipt.degraded) degradedWarner(context, 'read')()
   const [winner] = entry.values
   if (winner === undefined) {
@@ -68,7 +60,7 @@ export async function getCommand(context: CommandContext, argument: string): Pro
     throw new SunwiseError('NOT_FOUND', `There is no key ${jsonText(argument)}`, { extra })
   }
   const { etag, context: causal, siblings, receipt } = entry
-  if (wantsAll) {
+  if (options.all) {
     const all = { ...keyMember(key), etag, context: causal, siblings, receipt, values: entry.values.map(valueMembers) }
     await print(terminal.stdout, `${jsonText(all, context.output === 'json' ? 0 : 2)}\n`)
     return
@@ -98,8 +90,8 @@ async function readValue(stream: Readable): Promise<Uint8Array> {
   return Buffer.concat(chunks)
 }
 
-async function valueArgument(context: CommandContext, argument: string | undefined): Promise<Uint8Array> {
-  const file = textOption(context, 'file')
+async function valueArgument(context: CommandContext<'put'>, argument: string | undefined): Promise<Uint8Array> {
+  const { file } = context.options
   if ((argument === undefined) === (file === undefined)) {
     throw new SunwiseError('BAD_REQUEST', 'put needs exactly one of: a value, - for standard input, or --file')
   }
@@ -145,21 +137,21 @@ function write(context: CommandContext, op: WriteKind, key: Key, value: Uint8Arr
 }
 
 /** Returns the preconditions of a write, and its options that concern replicas. */
-function writeRequestOf(context: CommandContext): WriteRequest {
-  const ifMatch = textOption(context, 'ifMatch')
-  const { ifNoneMatch } = context.options
+function writeRequestOf(context: CommandContext<'put' | 'delete' | 'touch' | 'incr' | 'edit'>): WriteRequest {
+  const options: Partial<CommandContext<'put'>['options']> = context.options
+  const { ifMatch, ifNoneMatch, idempotencyKey } = options
   return {
-    context: textOption(context, 'context'),
+    context: options.context,
     ifMatch: ifMatch === undefined || ifMatch === '*' ? ifMatch : [ifMatch],
     ifNoneMatch: ifNoneMatch === true ? '*' : undefined,
-    idempotencyKey: checkIdempotencyKey(textOption(context, 'idempotencyKey')),
+    idempotencyKey: checkIdempotencyKey(idempotencyKey),
     w: levelOption(context, 'w'),
     durability: durabilityOption(context),
   }
 }
 
 /** Writes a value. Prints nothing on success, except with JSON output. */
-export async function putCommand(context: CommandContext, argument: string, value?: string): Promise<void> {
+export async function putCommand(context: CommandContext<'put'>, argument: string, value?: string): Promise<void> {
   const key = keyOf(context, argument)
   const ttlMs = ttlOption(context)
   const expiresAtMs = parsedOption(
@@ -169,20 +161,20 @@ export async function putCommand(context: CommandContext, argument: string, valu
     'a date of the calendar with a time and a zone, such as 2030-01-31T12:00:00Z',
   )
   const isText = value !== undefined && value !== '-'
-  const contentType = textOption(context, 'contentType') ?? (isText ? DefaultType.text : undefined)
+  const contentType = context.options.contentType ?? (isText ? DefaultType.text : undefined)
   const bytes = await valueArgument(context, value)
   const request = { ...writeRequestOf(context), ttlMs, expiresAtMs, contentType }
   await printReceipt(context, key, await write(context, 'put', key, bytes, request))
 }
 
-async function deletePrefix(context: CommandContext, argument: string): Promise<void> {
+async function deletePrefix(context: CommandContext<'delete'>, argument: string): Promise<void> {
   const { w, durability, ...ofOneKey } = writeRequestOf(context)
   if (Object.values(ofOneKey).some((value) => value !== undefined)) {
     const message = '--context, --if-match and --idempotency-key are for one key, not for --prefix'
     throw new SunwiseError('BAD_REQUEST', message)
   }
   // An unset variable of a script must not empty the bucket.
-  if (argument === '' && context.options['all'] !== true) {
+  if (argument === '' && context.options.all !== true) {
     throw new SunwiseError('BAD_REQUEST', 'The prefix is empty; add --all to delete all keys of the bucket')
   }
   const client = clientOf(context)
@@ -196,15 +188,15 @@ async function deletePrefix(context: CommandContext, argument: string): Promise<
 }
 
 /** Deletes a key. Succeeds if it does not exist. */
-export async function deleteCommand(context: CommandContext, argument: string): Promise<void> {
-  if (context.options['prefix'] === true) return await deletePrefix(context, argument)
+export async function deleteCommand(context: CommandContext<'delete'>, argument: string): Promise<void> {
+  if (context.options.prefix === true) return await deletePrefix(context, argument)
   const key = keyOf(context, argument)
   const written = await write(context, 'delete', key, undefined, writeRequestOf(context))
   await printReceipt(context, key, written)
 }
 
 /** Gives a key a new time to live. @throws SunwiseError `NOT_FOUND` */
-export async function touchCommand(context: CommandContext, argument: string): Promise<void> {
+export async function touchCommand(context: CommandContext<'touch'>, argument: string): Promise<void> {
   const key = keyOf(context, argument)
   const ttlMs = ttlOption(context)
   const written = await write(context, 'touch', key, undefined, { ...writeRequestOf(context), ttlMs })
@@ -214,26 +206,26 @@ export async function touchCommand(context: CommandContext, argument: string): P
 }
 
 /** Adds to a counter and prints the total, which has up to 64 bits. */
-export async function incrementCommand(context: CommandContext, argument: string, by?: string): Promise<void> {
+export async function incrCommand(context: CommandContext<'incr'>, argument: string, by?: string): Promise<void> {
   const key = keyOf(context, argument)
   const request = { ...writeRequestOf(context), ttlMs: ttlOption(context) }
-  const operand = incrementOperand(by, { min: textOption(context, 'min'), max: textOption(context, 'max') })
+  const operand = incrementOperand(by, { min: context.options.min, max: context.options.max })
   const written = await write(context, 'increment', key, operand, request)
   if (context.output === 'text') await print(context.terminal.stdout, `${textOfBytes(written.value!)}\n`)
   await printReceipt(context, key, written)
 }
 
 /** Returns the values of an option that may be given several times. */
-function listOption({ options }: CommandContext, name: string): readonly string[] {
-  const values = (options[name] ?? []) as readonly string[]
+function listOption({ options }: CommandContext<'edit'>, name: keyof Changes): readonly string[] {
+  const values = options[name] ?? []
   if (!values.some((value) => value.includes(replacement))) return values
   throw new SunwiseError('BAD_REQUEST', `A value of --${name} is not UTF-8 or has U+FFFD; send the edit over HTTP`)
 }
 
 /** Returns the fields of an option by name. `parse` returns undefined for text that does not have the `form`. */
 function fieldsOption<Content>(
-  context: CommandContext,
-  name: string,
+  context: CommandContext<'edit'>,
+  name: keyof Changes,
   form: string,
   parse: (text: string) => readonly [field: string, content: Content] | undefined,
 ): Record<string, Content> {
@@ -261,7 +253,7 @@ function parseIncrement(text: string): [field: string, by: number] | undefined {
 }
 
 /** Changes a set or a map. Prints each incremented field on a line, with its total after a tab. */
-export async function editCommand(context: CommandContext, argument: string): Promise<void> {
+export async function editCommand(context: CommandContext<'edit'>, argument: string): Promise<void> {
   const key = keyOf(context, argument)
   const changes = {
     add: listOption(context, 'add'),
@@ -282,16 +274,16 @@ export async function editCommand(context: CommandContext, argument: string): Pr
 }
 
 /** Returns the keys that a prefix and the options for bounds select. */
-function rangeOf(context: CommandContext, prefix: string | undefined): KeyRange {
-  const bounds = ['gt', 'gte', 'lt', 'lte'].flatMap((name) => {
-    const bound = textOption(context, name)
+function rangeOf(context: CommandContext<'list' | 'count' | 'watch'>, prefix: string | undefined): KeyRange {
+  const bounds = (['gt', 'gte', 'lt', 'lte'] as const).flatMap((name) => {
+    const bound = context.options[name]
     return bound === undefined ? [] : [[name, keyOf(context, bound)] as const]
   })
   return { ...Object.fromEntries(bounds), ...(prefix !== undefined && { prefix: keyOf(context, prefix) }) }
 }
 
 /** Prints the number of keys that `list` would print. */
-export async function countCommand(context: CommandContext, prefix?: string): Promise<void> {
+export async function countCommand(context: CommandContext<'count'>, prefix?: string): Promise<void> {
   const options = {
     ...rangeOf(context, prefix),
     r: levelOption(context, 'r'),
@@ -302,9 +294,9 @@ export async function countCommand(context: CommandContext, prefix?: string): Pr
 }
 
 /** Prints one key per line. With `--values`, the winning value follows after a tab. */
-export async function listCommand(context: CommandContext, prefix?: string): Promise<void> {
+export async function listCommand(context: CommandContext<'list'>, prefix?: string): Promise<void> {
   const limit = parsedOption(context, 'limit', integerFrom(1), 'a positive integer')
-  const values = context.options['values'] === true
+  const values = context.options.values === true
   const range = rangeOf(context, prefix)
   const r = levelOption(context, 'r')
   const client = clientOf(context)
@@ -312,7 +304,7 @@ export async function listCommand(context: CommandContext, prefix?: string): Pro
     values,
     onDegraded: degradedWarner(context, 'read'),
     r,
-    reverse: context.options['reverse'] === true,
+    reverse: context.options.reverse === true,
     ...range,
     limit,
   })
@@ -340,15 +332,15 @@ export async function listCommand(context: CommandContext, prefix?: string): Pro
 }
 
 /** Prints `put` or `delete` and the key, until it is interrupted. With `--values`, the winning value follows. */
-export async function watchCommand(context: CommandContext, argument?: string): Promise<void> {
-  const isKey = context.options['key'] === true
+export async function watchCommand(context: CommandContext<'watch'>, argument?: string): Promise<void> {
+  const isKey = context.options.key === true
   const range = rangeOf(context, isKey ? undefined : argument)
   const key = keyOf(context, argument ?? '')
   const client = clientOf(context)
   const events: AsyncIterable<Omit<WatchEvent, 'entry'> & Partial<WatchEvent>> = client.bucket().watch({
     ...range,
     ...(isKey && { key }),
-    values: context.options['values'] === true,
+    values: context.options.values === true,
     onDegraded: degradedWarner(context, 'read'),
   })
   for await (const { type, keyBytes, entry, degraded } of events) {

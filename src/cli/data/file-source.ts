@@ -23,7 +23,7 @@ function isCsv(file: string, head: string): boolean {
 
 const notCsv = 'is for CSV, and the input is JSON: leave it out'
 
-async function openFile(context: CommandContext, file: string, options: FileOptions): Promise<OpenFile> {
+async function openFile(context: CommandContext<'import'>, file: string, options: FileOptions): Promise<OpenFile> {
   if (file !== '-' && (await stat(file)).isDirectory()) {
     refuseFlags(context, csvFlags, notCsv)
     return openDynamoDbExport(file, options)
@@ -43,7 +43,7 @@ async function openFile(context: CommandContext, file: string, options: FileOpti
 }
 
 /** Opens a file, or standard input for `-`. @throws BAD_REQUEST if it has another format */
-export async function openFileSource(context: CommandContext, name: string): Promise<ImportSource> {
+export async function openFileSource(context: CommandContext<'import'>, name: string): Promise<ImportSource> {
   const options = fileOptionsOf(context)
   const file = await openFile(context, name, options)
   return {

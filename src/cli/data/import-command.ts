@@ -26,7 +26,7 @@ const problemsShown = 10
 /** How long temporarily refused records are retried. */
 const retryMs = 60_000
 
-async function openSource(context: CommandContext, name: string, client: HttpClient): Promise<ImportSource> {
+async function openSource(context: CommandContext<'import'>, name: string, client: HttpClient): Promise<ImportSource> {
   // Treat any URL as a Redis server. The error for a missing file would show the URL's password.
   if (!name.includes('://')) return openFileSource(context, name)
   const { openRedisSource } = await import('./redis-source.ts')
@@ -35,11 +35,11 @@ async function openSource(context: CommandContext, name: string, client: HttpCli
 
 /** @throws CONFLICT if the import could replace keys, and the user has not asked for that */
 async function checkMayWrite(
-  { options, settings }: CommandContext,
+  { options, settings }: CommandContext<'import'>,
   client: HttpClient,
   source: ImportSource,
 ): Promise<void> {
-  if (options['overwrite'] === true || options['skip'] !== undefined) return
+  if (options.overwrite === true || options.skip !== undefined) return
   const name = source.importerOptions.bucket ?? settings.bucket
   if ((await bucketWithKeys(client, [{ name }])) === undefined) return
   const advice = 'To replace those that are in the input, add --overwrite. Other keys stay'
@@ -52,7 +52,7 @@ function adviceAfter(failure: unknown, isCutShort: boolean, resumption: string):
   return isBadInput ? 'to repeat the import, add --overwrite' : `incomplete; ${resumption}`
 }
 
-export async function importCommand(context: CommandContext, sourceName: string): Promise<ExitCode> {
+export async function importCommand(context: CommandContext<'import'>, sourceName: string): Promise<ExitCode> {
   const { terminal, output } = context
   const concurrency = parsedOption(context, 'concurrency', integerFrom(1, 64), 'a number from 1 to 64') ?? 8
 
@@ -74,7 +74,7 @@ export async function importCommand(context: CommandContext, sourceName: string)
       else if ('reason' in record) seen[record.reason]++
     },
   }
-  const dryRun = context.options['dryRun'] === true ? new DryRun(importerOptions) : undefined
+  const dryRun = context.options.dryRun === true ? new DryRun(importerOptions) : undefined
   // The check waits for the first record, because an empty input replaces nothing.
   let isChecked = dryRun !== undefined
   const importer = dryRun ?? new Importer(client, importerOptions)
@@ -150,7 +150,7 @@ export async function importCommand(context: CommandContext, sourceName: string)
     reportFailure(terminal, failure, output)
     return exitCodeOf(failure)
   }
-  const isLossRefused = lost.length > 0 && context.options['allowLoss'] !== true
+  const isLossRefused = lost.length > 0 && context.options.allowLoss !== true
   if (isLossRefused) note(terminal, `not an exact copy: ${lost.join(', ')}. To accept that, add --allow-loss`)
   if (unknown > 0) return exitCodes.unknownOutcome
   const isComplete = failures === 0 && !isCutShort && !isLossRefused

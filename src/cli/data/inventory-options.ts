@@ -2,10 +2,12 @@
 import { statSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { SunwiseError } from '../../base/errors.ts'
-import { type CommandContext, textOption } from '../command-context.ts'
+import type { CommandContext } from '../command-context.ts'
 import { InventoryReader, type InventoryReading, unusableInventory } from './inventory-reader.ts'
 import { InventoryWriter } from './inventory-writer.ts'
 import { partOf } from './part-file.ts'
+
+type InventoryContext = CommandContext<'export' | 'backupCreate'>
 
 /** The inventory to compare with, and the one to write. */
 export type Inventories = {
@@ -28,8 +30,8 @@ function collide(a: string | undefined, b: string | undefined): boolean {
  *
  * @throws BAD_CONFIG, or the errors of `InventoryReader`
  */
-export function inventoriesOf(context: CommandContext, output?: string, reading?: InventoryReading): Inventories {
-  const [since, inventory] = [textOption(context, 'since'), textOption(context, 'inventory')]
+export function inventoriesOf(context: InventoryContext, output?: string, reading?: InventoryReading): Inventories {
+  const { since, inventory } = context.options
   if (since === '-' || inventory === '-')
     throw new SunwiseError('BAD_CONFIG', 'An inventory cannot pass through a pipe. Name a file instead of "-"')
   // The next export would not repeat the changes, even if their reader had failed to apply them.
@@ -64,9 +66,9 @@ export function checkStoreOf({ file, trailer }: InventoryReader, storeId: string
  *
  * @throws CONFLICT
  */
-export function checkStores(context: CommandContext, { since }: Inventories, storeId: string, advice: string): void {
+export function checkStores(context: InventoryContext, { since }: Inventories, storeId: string, advice: string): void {
   if (since !== undefined) checkStoreOf(since, storeId, advice)
-  using replaced = openIfUsable(textOption(context, 'inventory'))
+  using replaced = openIfUsable(context.options.inventory)
   if (replaced !== undefined) checkStoreOf(replaced, storeId, `--inventory would replace it. ${advice}`)
 }
 

@@ -17,7 +17,7 @@ import { withoutIndex } from '../../model/versions/collection-format.ts'
 import type { Content } from '../../model/versions/mutation.ts'
 import { formatAddress } from '../../node/transport/peer-address.ts'
 import { bucketOfDatabase, databaseCount } from '../../server/redis/databases.ts'
-import { type CommandContext, textOption } from '../command-context.ts'
+import type { CommandContext } from '../command-context.ts'
 import { redisBucketIn } from '../document.ts'
 import { redisPortDefault } from '../settings.ts'
 import { jsonText, note } from '../terminal.ts'
@@ -73,7 +73,7 @@ function checkLogin({ settings }: CommandContext, server: RedisSourceServer): vo
  * @throws SunwiseError `BAD_CONFIG` or `SOURCE_FAILED`
  */
 async function primariesOf(
-  context: CommandContext,
+  context: CommandContext<'import'>,
   server: RedisSourceServer,
 ): Promise<{ servers: RedisSourceServer[]; slots?: Slots }> {
   checkLogin(context, server)
@@ -83,7 +83,7 @@ async function primariesOf(
   const slots = await redis.call('CLUSTER SLOTS')
   const all = slots.map(([, , [host, port]]) => ({ ...server, host: host || server.host, port }))
   const hosts = new Set(all.map(({ host }) => host).filter((host) => host !== server.host))
-  const allowed = textOption(context, 'clusterHosts')?.split(',') ?? []
+  const allowed = context.options.clusterHosts?.split(',') ?? []
   if ([...hosts].some((host) => !allowed.includes(host))) {
     const what = `Redis at ${formatAddress(server)} says that its cluster has primaries on other hosts`
     const advice = `To read from them with the same login, add --cluster-hosts ${[...hosts].join(',')}`
@@ -221,11 +221,15 @@ async function takeInventory(servers: readonly RedisSourceServer[], database: nu
 }
 
 /** Connects to Redis. @throws SunwiseError */
-export async function openRedisSource(context: CommandContext, url: string, client: HttpClient): Promise<ImportSource> {
+export async function openRedisSource(
+  context: CommandContext<'import'>,
+  url: string,
+  client: HttpClient,
+): Promise<ImportSource> {
   refuseFlags(context, fileFlags, 'is for files: leave it out for Redis')
   const { server, database, namesDatabase } = parseUrl(url, context.terminal.environment['REDISCLI_AUTH'])
   const { servers, slots } = await primariesOf(context, server)
-  const completeness = new RedisCompleteness(servers, slots, context.options['allowLoss'] === true)
+  const completeness = new RedisCompleteness(servers, slots, context.options.allowLoss === true)
   await completeness.check()
   const {
     keys: countTotal,
@@ -244,7 +248,7 @@ export async function openRedisSource(context: CommandContext, url: string, clie
   const warning = `${others}. Import each database by its number, with a URL that ends in /0, /1 and so on`
   // Only the flag counts: SUNWISE_BUCKET is the default for commands that know no better bucket.
   const bucket =
-    textOption(context, 'bucket') ?? (context.options['dryRun'] === true ? '' : await ensureBucketOf(client, database))
+    context.settingFlags.bucket ?? (context.options.dryRun === true ? '' : await ensureBucketOf(client, database))
   const valueBytesMax = await client.valueBytesMax()
   const windowKeys = Math.floor(windowBytes / valueBytesMax)
   let count = 0

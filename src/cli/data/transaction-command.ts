@@ -10,16 +10,16 @@ import { Limits } from '../../config.ts'
 import { checkIdempotencyKey } from '../../model/idempotency-key.ts'
 import { readText } from '../../os/text.ts'
 import { operationsParser, transactionOperationOf } from '../../server/http/routes/batch-operation.ts'
-import { type CommandContext, clientOf, textOption } from '../command-context.ts'
+import { type CommandContext, clientOf } from '../command-context.ts'
 import { jsonText, print } from '../terminal.ts'
 
 /** Leaves room for the largest request of a server in UTF-16, and with indentation. */
 const bytesMax = 4 * Limits.batchBytesMax
 
-export async function transactionCommand(context: CommandContext, file = '-'): Promise<void> {
+export async function transactionCommand(context: CommandContext<'transaction'>, file = '-'): Promise<void> {
   const input = file === '-' ? context.terminal.stdin : createReadStream(file)
   const operations = operationsOf(await readText(input, { name: 'the transaction', code: 'BAD_REQUEST', bytesMax }))
-  const idempotencyKey = checkIdempotencyKey(textOption(context, 'idempotencyKey'))
+  const idempotencyKey = checkIdempotencyKey(context.options.idempotencyKey)
   const results = await clientOf(context)
     .transport()
     .transaction(operations, { idempotencyKey })

@@ -17,7 +17,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import { quote, shellWord } from '../../base/suggestion.ts'
 import { certificateDaysDefault } from '../../config.ts'
 import { pemText, readTextSync } from '../../os/text.ts'
-import { type CommandContext, parsedOption, textOption } from '../command-context.ts'
+import { type CommandContext, parsedOption } from '../command-context.ts'
 import { integerFrom } from '../settings.ts'
 import { jsonText, print } from '../terminal.ts'
 import {
@@ -79,9 +79,9 @@ function flagsOf(directory: string, isNode: boolean): string {
 }
 
 /** Creates the certificates, and prints the flags that use them. */
-export async function certCommand(context: CommandContext, ...operands: string[]): Promise<void> {
-  const directory = textOption(context, 'dir') ?? 'certs'
-  const isNode = context.options['clientsOnly'] !== true
+export async function certCommand(context: CommandContext<'cert'>, ...operands: string[]): Promise<void> {
+  const directory = context.options.dir ?? 'certs'
+  const isNode = context.options.clientsOnly !== true
   const days =
     parsedOption(context, 'days', integerFrom(1, authorityDays), `a number from 1 to ${authorityDays}`) ??
     certificateDaysDefault

@@ -49,8 +49,9 @@ import {
 } from './dev-ports.ts'
 import { DevProcess, type NodeReady } from './dev-process.ts'
 import { eventOfLine, logWriter } from './log-lines.ts'
+import { devDirectory } from './node-definitions.ts'
 import { PeerLinks } from './peer-links.ts'
-import { printExamples, printsJson } from './start-command.ts'
+import { devServerCommand, printExamples, printsJson, type StartServer } from './start-command.ts'
 
 /** Pause before a restart. It gives users time to see how the others react. */
 const restartMs = 5000
@@ -76,8 +77,8 @@ export type DevLayout = {
 }
 
 /** Returns the nodes that `dev` should run. @throws SunwiseError `BAD_CONFIG` */
-export function devLayoutOf(context: CommandContext): DevLayout {
-  const countOf = (option: string, min: number, max: number): number | undefined =>
+function devLayoutOf(context: CommandContext<'dev'>): DevLayout {
+  const countOf = (option: 'sites' | 'nodes' | 'mergingDb', min: number, max: number): number | undefined =>
     parsedOption(context, option, integerFrom(min, max), `a number from ${min} to ${max}`)
   const siteCount = countOf('sites', 2, siteNames.length)
   const nodes = countOf('nodes', 1, Math.floor(devNodesMax / (siteCount ?? 1)))
@@ -112,15 +113,15 @@ export function devSizes(settings: Pick<CommandContext['settings'], 'memory' | '
 }
 
 /** Returns the command-line options that all nodes share. They inherit the environment anyway. */
-function commonWords({ options }: CommandContext): string[] {
+function commonWords({ settingFlags }: CommandContext): string[] {
   const words: string[] = []
   for (const name of Object.keys(SettingTable) as SettingName[]) {
-    const value = options[name]
+    const value = settingFlags[name]
     if (value === undefined || ownSettings.includes(name)) continue
     const { flag } = SettingTable[name]
     words.push(value === true ? flag : `${flag}=${value}`)
   }
-  if (options['config'] !== undefined) words.push(`--config=${options['config']}`)
+  if (settingFlags.config !== undefined) words.push(`--config=${settingFlags.config}`)
   return words
 }
 
@@ -487,9 +488,15 @@ function printSites(context: CommandContext, nodes: readonly NodeReady[], { site
   note(terminal, `  link     ${siteRoundTripMs} ms for a round trip; disconnect the sites in the console`)
 }
 
-/** Runs a cluster until it is stopped or fails. */
-export async function devClusterCommand(context: CommandContext, layout: DevLayout): Promise<ExitCode> {
-  const { terminal, settings } = context
+/** Runs one server in this process, or a cluster, until it is stopped or fails. */
+export async function devCommand(given: CommandContext<'dev'>, startServer: StartServer): Promise<ExitCode> {
+  const layout = devLayoutOf(given)
+  if (layout.count === 1) return devServerCommand(given, startServer)
+  // Nodes cannot change their site, so a cluster with sites gets another default directory.
+  const isDefault = given.settingFlags.dataDir === undefined && given.settings.dataDir === devDirectory
+  const settings = { ...given.settings, ...(layout.sites && isDefault && { dataDir: `${devDirectory}-sites` }) }
+  const context = { ...given, settings }
+  const { terminal } = context
   checkSettings(context, layout)
   mkdirSync(settings.dataDir!, { recursive: true })
   terminal.serveOthers()

@@ -28,8 +28,7 @@ async function followed<Result>(
 
 function directoryOf({ settings }: CommandContext): string {
   checkPlatform()
-  const { dataDir } = settings
-  if (dataDir === undefined) throw new SunwiseError('BAD_CONFIG', 'Name the data directory with --data-dir')
+  const dataDir = settings.dataDir!
   const nodes = devNodeDirectories(dataDir)
   if (nodes.length === 0) return dataDir
   const message = `"${dataDir}" has the data of several nodes: name one of ${nodes.join(', ')} with --data-dir`

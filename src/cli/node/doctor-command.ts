@@ -344,7 +344,7 @@ export async function examine(settings: Examined, deepCheck: DeepCheck | undefin
 /** Prints the verdicts. Returns 1 if one of them is bad. */
 export async function doctorCommand(context: CommandContext, deepCheck: DeepCheck | undefined): Promise<ExitCode> {
   const { terminal, settings } = context
-  const { dataDir = './data/dev' } = settings
+  const dataDir = settings.dataDir!
   const verdicts = await examine({ ...settings, dataDir, tls: tlsFilesOf(settings) }, deepCheck)
   const isWell = verdicts.every(({ state }) => state !== 'bad')
   const styles = { ok: 'green', warning: 'yellow', bad: 'red' } as const

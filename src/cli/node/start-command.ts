@@ -255,7 +255,7 @@ export function printExamples(
 }
 
 /** Runs a server for experiments and prints examples on stderr. */
-export async function devCommand(context: CommandContext, startServer: StartServer): Promise<ExitCode> {
+export async function devServerCommand(context: CommandContext, startServer: StartServer): Promise<ExitCode> {
   const [redis] = await devRedisAddresses(context.settings, 1)
   return startCommand({ ...context, settings: { ...context.settings, redis: redis! } }, startServer, (server) => {
     const http = originOf(context, server)

@@ -2,26 +2,26 @@
 import { SunwiseError } from '../../base/errors.ts'
 import type { HttpClient } from '../../client/http-client.ts'
 import { bucketNameRule, isBucketName, isUserName, roles, userNameRule } from '../../model/names.ts'
-import { type CommandContext, checkEndpointsEncrypted, clientOf, parsedOption, textOption } from '../command-context.ts'
+import { type CommandContext, checkEndpointsEncrypted, clientOf, parsedOption } from '../command-context.ts'
 import { type Row, rowsOf, show } from '../document.ts'
 import { escapeCommands, note } from '../terminal.ts'
 import { textTable } from '../text-table.ts'
 import { readNewPassword } from './new-password.ts'
 
 /** Adds a user. Changes an existing one only if a flag asks for that. */
-export async function userAddCommand(context: CommandContext, name: string): Promise<void> {
+export async function userAddCommand(context: CommandContext<'userAdd'>, name: string): Promise<void> {
   checkName(name)
   const expected = 'monitor, read, write or admin'
   const role = parsedOption(context, 'role', (text) => roles.find((role) => role === text), expected)
   if (role === undefined) throw new SunwiseError('BAD_CONFIG', `The user needs a --role: ${expected}`)
-  const given = textOption(context, 'buckets')
+  const given = context.options.buckets
   const expectedBuckets = `'*' or comma-separated names of ${bucketNameRule}`
   const buckets = given === '*' ? null : parsedOption(context, 'buckets', parseBuckets, expectedBuckets)
   checkEndpointsEncrypted(context)
   const client = clientOf(context)
-  const keepsPassword = context.options['keepPassword'] === true
+  const keepsPassword = context.options.keepPassword === true
   // Only a user that exists has a password to keep.
-  const mayReplace = keepsPassword || context.options['replace'] === true
+  const mayReplace = keepsPassword || context.options.replace === true
   const before = await userNamed(client, name)
   if (before !== undefined && !mayReplace) throw userExists(name)
   const limit = before?.['buckets']
@@ -93,9 +93,9 @@ export async function userPasswordCommand(context: CommandContext, name: string)
 }
 
 /** Prints only the token on standard output, so that it can be redirected to a file. */
-export async function tokenCreateCommand(context: CommandContext, user: string): Promise<void> {
+export async function tokenCreateCommand(context: CommandContext<'tokenCreate'>, user: string): Promise<void> {
   checkName(user)
-  const description = textOption(context, 'description')
+  const { description } = context.options
   const { document: result } = await clientOf(context).admin('POST', 'tokens', { user, description })
   const message = `token ${result['id']} created for ${user}; it is shown only once`
   await report(context, result, message, `${result['token']}\n`)
