@@ -124,6 +124,12 @@ test('Words of other stores work: set, del, ls and keys', async () => {
   assert.equal(server.values.size, 0)
 })
 
+test('cluster has no command join', async () => {
+  const { code, errors } = await run(undefined, ['cluster', 'join', '--no-such-flag'])
+  assert.equal(code, 2)
+  assert.match(errors, /unknown command 'join'/)
+})
+
 test('put requires exactly one source of its value', async () => {
   await using server = await FakeServer.start()
   for (const words of [

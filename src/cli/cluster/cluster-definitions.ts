@@ -33,7 +33,7 @@ export const clusterCommands = {
     'upgrade',
     'switch to the newest formats that all nodes support, also on a single node. No node can be rolled back after that',
   ),
-  clusterAdd: change('add|join [nodes...]', 'add waiting nodes. Without a name, add the node at --endpoint', {
+  clusterAdd: change('add [nodes...]', 'add waiting nodes. Without a name, add the node at --endpoint', {
     '--site <name>': 'add this site, with all its waiting nodes',
   }),
   clusterLeave: change('leave <nodes...>', 'remove running nodes after they have sent their data to the others'),

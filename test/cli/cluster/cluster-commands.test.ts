@@ -109,7 +109,7 @@ test('cluster commands print what blocks a change and how to unblock it', async 
   await using stand = serving(changed)
   const { nodeId } = member
   for (const words of [
-    ['join'],
+    ['add'],
     ['leave', nodeId],
     ['stay', nodeId],
     ['replace', nodeId, 'cc'],
