@@ -10,6 +10,7 @@
  * test/readme.test.ts generates the same sections and compares them with the pages.
  */
 
+import assert from 'node:assert/strict'
 import { type ChildProcess, spawn } from 'node:child_process'
 import { randomInt } from 'node:crypto'
 import { globSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -126,30 +127,46 @@ export function reservedErrorCodes(): readonly ErrorCode[] {
   return (Object.keys(ErrorTable) as ErrorCode[]).filter((code) => !text.includes(`'${code}'`))
 }
 
-/** Returns one row per error code, sorted by HTTP status. */
+/** Returns one row per error code, sorted by HTTP status. The rare outcome `unknown` follows the meaning. */
 export function errorTable(): string {
   const unused = reservedErrorCodes()
   const codes = (Object.keys(ErrorTable) as ErrorCode[]).sort((a, b) => ErrorTable[a].status - ErrorTable[b].status)
   return table(
-    ['Code', 'Status', 'Outcome', 'Retry', 'Exit', 'Meaning'],
+    ['Code', 'Status', 'Retry', 'Exit', 'Meaning'],
     codes.map((code) => {
       const { status, outcome, retryable, exit } = ErrorTable[code]
-      const title = ErrorTitles[code]
+      const title = outcome === 'none' ? ErrorTitles[code] : `${ErrorTitles[code]} (\`${outcome}\`)`
       const meaning = unused.includes(code) ? `${title} (reserved: never returned yet)` : title
-      return [`\`${code}\``, String(status), outcome, retryable ? 'yes' : 'no', String(exit), meaning]
+      return [`\`${code}\``, String(status), retryable ? 'yes' : 'no', String(exit), meaning]
     }),
   )
 }
 
 // Events.
 
+/** Each kind of task logs the same four events, which get one row. */
+const tasks = {
+  moves: 'a move of data',
+  resync: 'the resync of a node that may lack data',
+  repair: 'a requested repair',
+}
+
 function eventTable(): string {
-  const rows = Object.entries(EventTable).map(([name, { level, isSummed, isReminder, summary }]) => [
-    `\`${name}\``,
-    isSummed && !isReminder ? `${level}, summed` : level,
-    summary,
-  ])
-  return table(['Event', 'Level', 'Meaning'], rows)
+  const events = Object.entries(EventTable)
+  const isOfTask = (name: string): boolean => Object.hasOwn(tasks, name.split('.')[0]!)
+  const rows = events
+    .filter(([name]) => !isOfTask(name))
+    .map(([name, { level, isSummed, isReminder, summary }]) => [
+      `\`${name}\``,
+      isSummed && !isReminder ? `${level}, summed` : level,
+      summary,
+    ])
+  const taskRows = Object.entries(tasks).map(([task, what]) => {
+    const own = events.filter(([name]) => name.startsWith(`${task}.`))
+    const names = own.map(([name, { level }]) => `\`${name}\`${level === 'info' ? '' : ` (${level})`}`)
+    return [names.join(', '), 'info', `the progress of ${what}`]
+  })
+  return table(['Event', 'Level', 'Meaning'], [...rows, ...taskRows])
 }
 
 // Redis commands.
@@ -171,8 +188,16 @@ const typedName = (name: string): string => name.replace('|', ' ').toUpperCase()
 
 type RedisCommand = NonNullable<ReturnType<typeof redisCommands.get>>
 
-/** Groups whose commands mean what they mean in Redis, so the page describes only the differences. */
+/** Groups whose commands are listed by whether they read, write or merge. The others are listed by role. */
 const dataGroups: readonly string[] = ['string', 'generic', 'hash', 'set']
+
+/** Commands of the other groups that do what they do in Redis, and so need no note. */
+const asInRedis: readonly string[] = [
+  ...['discard', 'exec', 'unwatch', 'eval_ro', 'psubscribe', 'punsubscribe', 'subscribe'],
+  ...['sunsubscribe', 'unsubscribe', 'acl|whoami', 'client|getname', 'client|id', 'client|setinfo'],
+  ...['client|setname', 'echo', 'hello', 'quit', 'reset', 'command', 'command|count', 'command|docs'],
+  ...['command|getkeys', 'command|info', 'command|list', 'slowlog|reset', 'time', 'cluster|keyslot'],
+]
 
 const mergingOf = (command: RedisCommand) => ('merging' in command ? command.merging : undefined)
 
@@ -182,41 +207,61 @@ function kindOf(command: RedisCommand): string {
   return mergingOf(command) === undefined && !isMove ? 'Other writes' : 'Writes that merge'
 }
 
-/** Describes a command if it differs from Redis. A summary says that in a second sentence. */
+/** Returns how a command differs from Redis. A summary says that after its first sentence. */
 function differencesOf(command: RedisCommand): string {
   const merging = mergingOf(command)
-  const notes: string[] = []
+  const sentences = command.summary.split(/(?<=\.) /)
+  // "Them" refers to the first sentence.
+  const notes = /\bthem\b/.test(sentences[1] ?? '') ? sentences : sentences.slice(1)
   if (merging?.except !== undefined) notes.push(`It does not merge with ${merging.except.options}.`)
   if (merging?.ifAbsent !== undefined) notes.push('In a merging bucket, NX needs `nonExclusiveNx`, and is not a lock.')
-  return notes.length > 0 || command.summary.includes('. ') ? [command.summary, ...notes].join(' ') : ''
+  return notes.join(' ')
 }
 
+const namesOf = (commands: readonly RedisCommand[]): string =>
+  commands.map(({ name }) => `\`${typedName(name)}\``).join(', ')
+
 function dataCommandText(commands: readonly RedisCommand[]): string {
-  const names = (some: readonly RedisCommand[]): string => some.map(({ name }) => `\`${typedName(name)}\``).join(', ')
   const kinds = ['Reads', 'Writes that merge', 'Other writes'].map(
-    (kind) => `- **${kind}:** ${names(commands.filter((command) => kindOf(command) === kind))}`,
+    (kind) => `- **${kind}:** ${namesOf(commands.filter((command) => kindOf(command) === kind))}`,
   )
-  const rows = commands.map((command) => [names([command]), differencesOf(command)]).filter(([, note]) => note !== '')
+  const rows = [...Map.groupBy(commands, differencesOf)].flatMap(([note, same]) =>
+    note ? [[namesOf(same), note]] : [],
+  )
   return `${kinds.join('\n')}\n\n${table(['Command', 'Note'], rows)}`
+}
+
+/** Has a row for each command that differs from Redis, and one for the others of each role. */
+function otherCommandText(commands: readonly RedisCommand[]): string {
+  const textOf = ({ name, summary }: RedisCommand): string => (asInRedis.includes(name) ? 'As in Redis.' : summary)
+  const groups = Map.groupBy(commands, (command) => `${command.role} ${textOf(command)}`)
+  const rows = [...groups.values()].map((same) => [namesOf(same), same[0]!.role, textOf(same[0]!)])
+  return table(['Command', 'Role', 'Meaning'], rows)
 }
 
 function redisCommandTables(): string {
   const sorted = [...redisCommands.values()].sort((a, b) => (a.name < b.name ? -1 : 1))
   const sections = Object.entries(groupTitles).map(([group, title]) => {
     const commands = sorted.filter((command) => command.group === group)
-    if (dataGroups.includes(group)) return `## ${title}\n\n${dataCommandText(commands)}`
-    const rows = commands.map(({ name, role, summary }) => [`\`${typedName(name)}\``, role, summary])
-    return `## ${title}\n\n${table(['Command', 'Role', 'Meaning'], rows)}`
+    return `## ${title}\n\n${dataGroups.includes(group) ? dataCommandText(commands) : otherCommandText(commands)}`
   })
   return sections.join('\n\n')
 }
 
+/** The features of Redis whose names say which commands they have. */
+const dataTypes: readonly string[] = [
+  'lists',
+  'sorted sets',
+  'streams',
+  'geospatial indexes',
+  'HyperLogLogs',
+  'bitmaps',
+]
+
 function unsupportedTable(): string {
-  const rows = Object.entries(unsupportedCommands).map(([feature, names]) => [
-    feature,
-    names.map((name) => `\`${typedName(name)}\``).join(', '),
-  ])
-  return table(['Feature', 'Commands'], rows)
+  const features = Object.entries(unsupportedCommands).filter(([feature]) => !dataTypes.includes(feature))
+  const rows = features.map(([feature, names]) => [feature, names.map((name) => `\`${typedName(name)}\``).join(', ')])
+  return table(['Feature', 'Commands'], [[dataTypes.join(', '), 'all'], ...rows])
 }
 
 // Limits.
@@ -227,12 +272,6 @@ const limitTexts: { readonly [Name in LimitName]?: string } = {
   bucketLabelsMax: 'Buckets with their own label in the metrics of a node. Further ones count as `(other)`',
   shownKeyBytesMax: 'The part of a key that `sunwise top` and `SLOWLOG` show',
   slowRequestsKeptMax: 'Slow requests that a node keeps. A further one replaces the oldest',
-  refusalsPerTickMax: 'Kinds of refusals that a thread keeps per protocol and half second. Others count as `(other)`',
-  refusalsKeptMax:
-    'Kinds of refusals that a node keeps. A further one replaces the oldest of the user who has the most',
-  refusalLabelsMax: 'Pairs of a command and a reason with their own series in the metrics. Others count as `(other)`',
-  slowRequestsPerTickMax:
-    'Slow requests that a thread keeps per protocol and half second. Further ones are only counted',
   replicasInAllSitesMax: 'Replicas of a key in all sites',
   siteNameBytesMax: 'Length of the name of a site',
   clusterMembersMax: 'Members of a cluster',
@@ -382,17 +421,20 @@ export function limitTable(): string {
 
 // Settings and commands.
 
-/** Returns one row per setting: flag, variable, key in the file, default. */
+/** Returns one row per setting. Throws unless its variable and its key follow from its flag, as the page says. */
 export function settingTable(): string {
   const names = Object.keys(SettingTable) as SettingName[]
   const rows = names.map((name) => {
     const { flag, short, argument, env, fallback, help } = SettingTable[name]
+    const words = flag.slice(2)
+    assert.equal(env, `SUNWISE_${words.toUpperCase().replaceAll('-', '_')}`)
+    assert.equal(name.replace(/[A-Z]/g, '-$&').toLowerCase(), words)
     const flags = [...(short === undefined ? [] : [`\`${short}\``]), `\`${flag}${argument ? ` ${argument}` : ''}\``]
     const shown = fallback === undefined || fallback === '' ? 'none' : `\`${fallback}\``
-    return [flags.join(', '), `\`${env}\``, `\`${name}\``, shown, help]
+    return [flags.join(', '), shown, help]
   })
-  const config = ['`--config <file>`', `\`${configVariable}\``, '', 'none', 'the file with the keys of this table']
-  return table(['Flag', 'Variable', 'Key', 'Default', 'What'], [...rows, config])
+  const config = ['`--config <file>`', 'none', `the configuration file, which \`${configVariable}\` can name too`]
+  return table(['Flag', 'Default', 'What'], [...rows, config])
 }
 
 /** Returns the output of `sunwise WORDS --help`. Runs it in this process. */
@@ -450,6 +492,20 @@ export async function commandNames(): Promise<string[]> {
   return names.filter((name) => name !== 'help')
 }
 
+/** The pages that explain the options of a command, so that its row only names them. */
+const optionPages: Readonly<Record<string, string>> = {
+  dev: '../tutorials/redis-two-regions.md',
+  edit: '#edit-sets-and-maps',
+  import: '../guides/load-your-data.md',
+  export: '#import-and-export',
+  'backup create': 'backups.md',
+  'backup restore': 'backups.md#what-a-restore-does',
+  'cluster remove': '../operations/change-nodes.md#remove-a-dead-node',
+  'cluster home': '../operations/two-sites.md',
+  'cluster add': '../operations/change-nodes.md',
+  'user add': '../operations/secure-a-cluster.md#manage-users',
+}
+
 /** Returns one row per command, with its options. Repeated options get a second table. */
 export async function commandTable(): Promise<string> {
   const commands = await commandRows()
@@ -459,6 +515,11 @@ export async function commandTable(): Promise<string> {
   )
   const isRepeated = (option: Option): boolean => uses.get(option.join(' '))!.length > 2
   const rows = commands.map(({ usage, text, options }) => {
+    const page = optionPages[usage.replace(/ [<[].*/, '')]
+    if (page !== undefined) {
+      const flags = options.map(([term]) => `\`${flagOf(term)}\``)
+      return [`\`${usage}\``, `${text}<br>[Options](${page}): ${flags.join(', ')}`]
+    }
     const own = options.filter((option) => !isRepeated(option)).map(([term, what]) => `\`${term}\` ${what}`)
     const flags = options.filter(isRepeated).map(([term]) => `\`${flagOf(term)}\``)
     return [`\`${usage}\``, [text, ...own, flags.join(', ')].filter(Boolean).join('<br>')]
@@ -513,14 +574,18 @@ function routeTable(): string {
 
 // Metrics.
 
+/** The type that the page derives from the name of a metric. */
+const typeOf = (name: string): string =>
+  name.endsWith('_total') ? 'counter' : name.endsWith('_duration_seconds') ? 'histogram' : 'gauge'
+
 function metricTables(): string {
   const sections = Object.entries(metricTable).map(([section, metrics]) => {
-    const rows = metrics.map(({ name, type, labelNames, help }) => [
+    for (const { name, type } of metrics) assert.equal(type, typeOf(name), `The name ${name} implies another type`)
+    const rows = metrics.map(({ name, labelNames, help }) => [
       labelNames.length === 0 ? `\`${name}\`` : `\`${name}{${labelNames.join(',')}}\``,
-      type,
       help.replace(/--[a-z-]+/g, '`$&`'),
     ])
-    return `## ${section}\n\n${table(['Metric', 'Type', 'What'], rows)}`
+    return `## ${section}\n\n${table(['Metric', 'What'], rows)}`
   })
   return sections.join('\n\n')
 }

@@ -42,9 +42,9 @@ export function repairTable(evidence: RepairEvidence): string {
     `${originOf(evidence)}, with \`node test/sim/cluster/repair/repair-cost.ts\`: bytes sent until two replicas with ${keys.toLocaleString('en')} keys are equal. Values have ${valueBytes} bytes.`,
     '',
     ...tableLines(
-      ['Keys that differ', 'Bytes sent', 'Bytes per key', 'Bytes to find no difference'],
-      costs.map(({ differing, repairBytes, bytesPerKey, idleBytes }) =>
-        [differing, repairBytes, bytesPerKey, idleBytes].map((value) => Math.round(value).toLocaleString('en')),
+      ['Keys that differ', 'Bytes sent', 'Bytes to find no difference'],
+      costs.map(({ differing, repairBytes, idleBytes }) =>
+        [differing, repairBytes, idleBytes].map((value) => Math.round(value).toLocaleString('en')),
       ),
     ),
   ].join('\n')
@@ -70,16 +70,12 @@ export function healingTable(evidence: HealingEvidence): string {
     `${originOf(evidence)}, with \`node test/sim/cluster/scale/healing-cost.ts\`: ${data} per node and the default repair rate, both divided by ${scale.toLocaleString('en')}. Pairs are idle / healing.`,
     '',
     ...tableLines(
-      ['Nodes', 'Eviction to all copies', 'Messages/s per node', 'At the busiest', 'Heap per node, MiB'],
+      ['Nodes', 'Eviction to all copies', 'Messages/s per node', 'At the busiest'],
       costs.map(({ nodes, healMs, idle, healing }) => [
         String(nodes),
         secondsText(healMs),
         `${idle.messagesPerSecond} / ${healing.messagesPerSecond}`,
         `${idle.messagesPerSecondMax} / ${healing.messagesPerSecondMax}`,
-        // A dead node has no heap.
-        [idle.heapBytes, (healing.heapBytes * nodes) / (nodes - 1)]
-          .map((bytes) => mebibytes(bytes).toFixed(1))
-          .join(' / '),
       ]),
     ),
   ].join('\n')
@@ -93,8 +89,7 @@ export function readCoverage(root: string): CoverageEvidence {
 export function coverageTable(evidence: CoverageEvidence): string {
   const { seeds, firstSeed, operationsPerSeed, only, failures, folders } = evidence
   const flags = `--first ${firstSeed} --seeds ${seeds} --ops ${operationsPerSeed}${only ? ` --only ${only}` : ''}`
-  const cell = ({ covered, total }: Share): string =>
-    `${Math.floor((100 * covered) / total)} % of ${total.toLocaleString('en')}`
+  const cell = ({ covered, total }: Share): string => `${Math.floor((100 * covered) / total)} %`
   return [
     `${originOf(evidence)}, with \`node test/sim/coverage.ts ${flags}\`. Failed seeds: ${failures}.`,
     '',
@@ -148,17 +143,18 @@ export function scaleTables(scale: ScaleEvidence): string {
       ]),
     ),
     '',
-    '**Placement of three replicas.** Each cell has the load of the fullest node against its fair share,',
-    'and then the data that a join moves against the least possible. For both, 1.00 is ideal.',
+    '**Placement of three replicas on equal nodes.** Each cell has the load of the fullest node against its',
+    'fair share, and then the data that a join moves against the least possible. For both, 1.00 is ideal.',
     '',
     ...tableLines(
-      ['Nodes', 'Weights', 'Partitions', 'Sunwise', 'Ring of 150 tokens', 'Rendezvous hashing'],
-      placement.map(({ nodes, isMixed, partitions, ours, tokens, rendezvous }) => [
-        nodes.toLocaleString('en'),
-        isMixed ? '1 to 4' : 'equal',
-        partitions.toLocaleString('en'),
-        ...[ours, tokens, rendezvous].map(schemeText),
-      ]),
+      ['Nodes', 'Partitions', 'Sunwise', 'Ring of 150 tokens', 'Rendezvous hashing'],
+      placement
+        .filter(({ isMixed }) => !isMixed)
+        .map(({ nodes, partitions, ours, tokens, rendezvous }) => [
+          nodes.toLocaleString('en'),
+          partitions.toLocaleString('en'),
+          ...[ours, tokens, rendezvous].map(schemeText),
+        ]),
     ),
   ].join('\n')
 }

@@ -14,11 +14,11 @@ export function callCostTable(results: readonly CaseResult[]): string {
     const ratio = own / theirs
     return {
       ratio,
-      cells: [through!, call!, numberText(own), numberText(theirs), numberText(Number(ratio.toPrecision(2)))],
+      cells: [through!, call!, numberText(own), numberText(Number(ratio.toPrecision(2)))],
     }
   })
   const table = markdownTable(
-    ['Interface', 'Call', 'Sunwise, µs', 'Peer, µs', "Times the peer's"],
+    ['Interface', 'Call', 'Sunwise, µs', "Times the peer's"],
     rows.sort((left, right) => right.ratio - left.ratio).map(({ cells }) => cells),
   )
   return `The peer is ${embedded} for the library, and ${server} for the other interfaces.\n\n${table}`

@@ -49,15 +49,12 @@ export function stageTable(results: readonly CaseResult[]): string {
 export function movingDataTables(results: readonly CaseResult[]): string {
   const metrics = metricsOf(results, movingData.name)
   if (metrics === undefined) return unpublished
-  const alone = stepsAlone.map((step) => [step, numberText(metrics[`${step}: MB/s`]!)])
-  const figures = ['MB/s with a client', 'p99 ms before', 'p99 ms', 'failed requests']
-  const withClient = stepsWithClient.map((step) => [
+  const figures = ['MB/s', 'MB/s with a client', 'p99 ms before', 'p99 ms', 'failed requests']
+  const cellOf = (value: number | undefined): string => (value === undefined ? '' : numberText(value))
+  const rows = [...new Set([...stepsAlone, ...stepsWithClient])].map((step) => [
     step,
-    ...figures.map((figure) => numberText(metrics[`${step}: ${figure}`]!)),
+    ...figures.map((figure) => cellOf(metrics[`${step}: ${figure}`])),
   ])
-  return [
-    markdownTable(['Step', 'MB/s'], alone),
-    `While a client sends ${numberText(clientPerSecond)} requests per second:`,
-    markdownTable(['Step', 'MB/s', 'p99 before, ms', 'p99 meanwhile, ms', 'Failed requests'], withClient),
-  ].join('\n\n')
+  const beside = `MB/s beside ${numberText(clientPerSecond)} requests per second`
+  return markdownTable(['Step', 'MB/s alone', beside, 'Their p99 before, ms', 'Meanwhile, ms', 'Failed'], rows)
 }

@@ -126,11 +126,17 @@ export function readmeSummary(results: readonly PublishedResult[]): string {
 
 const isMicro = (result: CaseResult): boolean => microCases.some(({ name }) => name === result.name)
 
-function setupOf({ setup, sunwise: { warmUp }, warning }: CaseResult): string {
-  const sentences = [setup]
-  if (warmUp !== undefined) sentences.push(`Warm-up: ${numberText(warmUp.seconds)} s.`)
-  if (warning !== undefined) sentences.push(`Warning: ${warning}.`)
-  return sentences.join(' ')
+function setupOf({ setup, sunwise: { warmUp } }: CaseResult): string {
+  return warmUp === undefined ? setup : `${setup} Warm-up: ${numberText(warmUp.seconds)} s.`
+}
+
+/** Returns a paragraph for each warning, with the cases that have it. */
+function warningsOf(results: readonly CaseResult[]): string[] {
+  return [...Map.groupBy(results, ({ warning }) => warning)].flatMap(([warning, cases]) =>
+    warning === undefined
+      ? []
+      : [wrapped(`Warning: ${warning}, in ${cases.map(({ name }) => `\`${name}\``).join(', ')}.`)],
+  )
 }
 
 /** Returns the microbenchmarks, and the commits and the machines that measured them. */
@@ -145,7 +151,11 @@ export function microTable(all: readonly PublishedResult[]): string {
   const runs = results
     .map(runOf)
     .map(({ commit, machine, versions }) => `Commit ${commit}: ${machine}, ${versions.split(', ')[0]}.`)
-  return [markdownTable(['Work', 'Time', 'Setup', 'Case'], rows), ...new Set(runs.map(wrapped))].join('\n\n')
+  return [
+    markdownTable(['Work', 'Time', 'Setup', 'Case'], rows),
+    ...warningsOf(results),
+    ...new Set(runs.map(wrapped)),
+  ].join('\n\n')
 }
 
 /** Returns the setup of each other case, and the commit and the machine that measured it. */
@@ -164,10 +174,11 @@ export function setupTable(all: readonly PublishedResult[]): string {
   if (runs.length === 1) {
     const setups = rows.map((cells) => cells.slice(0, 2))
     const origin = `All cases ran at commit ${runOf(results[0]!).commit}, on ${machines[0]}`
-    return `${markdownTable(['Case', 'Setup'], setups)}\n\n${wrapped(origin)}`
+    return [markdownTable(['Case', 'Setup'], setups), ...warningsOf(results), wrapped(origin)].join('\n\n')
   }
   return [
     markdownTable(['Case', 'Setup', 'Run'], rows),
+    ...warningsOf(results),
     wrapped(runs.map((run, index) => `Run ${index + 1}: ${run}`).join(' ')),
     ...machines.map((machine, index) => wrapped(`Machine ${index + 1}: ${machine}`)),
   ].join('\n\n')

@@ -229,11 +229,6 @@ export const questions: readonly Question[] = [
         against: /RocksDB/,
       },
       {
-        caseName: 'cold-get-concurrent',
-        work: 'the same, against the disk itself',
-        against: /disk/,
-      },
-      {
         caseName: 'table-get',
         work: 'read from files that the kernel has cached',
         against: /RocksDB/,

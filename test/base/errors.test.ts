@@ -25,7 +25,8 @@ test('Errors: docs/reference/errors.md lists exactly the codes of the program', 
     )
     const { status, outcome, retryable, exit } = ErrorTable[code]
     const title = ErrorTitles[code]
-    const [statusText, outcomeText, retryText, exitText, meaning] = cells
+    const [statusText, retryText, exitText, meaning] = cells
+    const outcomeText = /\(`(\w+)`\)/.exec(meaning!)?.[1] ?? 'none'
     assert.deepEqual([statusText, outcomeText, exitText], [String(status), outcome, String(exit)], code)
     assert.equal(retryText, retryable ? 'yes' : 'no', code)
     assert.ok(meaning!.startsWith(title), code)

@@ -64,7 +64,10 @@ test('Sunwise and its baseline warm up in turn, and the pages and the chart show
   const measured = await runCase(fake, { directory: '', roundMs: 1, isSmoke: true }, 1, () => {})
   assert.deepEqual(log, ['Sunwise starts', 'Sunwise ends', 'etcd starts', 'etcd ends', 'round', 'round'])
   const results = [{ ...measured, environment: 'commit abc123, 2026-01-01; 2 x Some CPU; Node v26; 1 round.' }]
-  assert.match(setupTable(results), /Fake\. Warm-up: 20 s\. Warning: a warm-up ended before the cost was level\./)
+  assert.match(
+    setupTable(results),
+    /Fake\. Warm-up: 20 s\..*Warning: a warm-up ended before the cost was level, in `everyday-mix`/s,
+  )
   assert.match(questionSections(results), /warm-up\.svg/)
   const svg = drawChart(charts.find(({ caseName }) => caseName === fake.name)!, results)!
   assert.match(svg, />Sunwise: found level after 20 s<.*>etcd: still not level after 50 s</s)
