@@ -4,9 +4,11 @@ import { spawnSync } from 'node:child_process'
 import { appendFileSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
+import { supportedVersions } from '../../src/cluster/cluster-version.ts'
 import type { Patch } from '../bugs/patch.ts'
 import { nextRelease } from '../process/next-release.ts'
 import { copyWith } from '../support/built-program.ts'
+import { previousRelease } from './previous-release.ts'
 
 const frozenTest = 'test/frozen-formats/frozen-formats.test.ts'
 const declaredTest = 'test/frozen-formats/declared-formats.test.ts'
@@ -65,7 +67,14 @@ describe('Frozen formats, with planted changes (nightly)', () => {
   })
 
   test('a second codec and a new flag pass only with a new cluster version', () => {
-    assert.match(run(copyWith(additions, ['test']), 1, frozenTest), /new: shape .*second.*new: code .*Flag.planted/s)
+    // Between two releases, this build may have a new cluster version already.
+    const asReleased = {
+      file: 'src/cluster/cluster-version.ts',
+      find: `newest: ${supportedVersions.newest} }`,
+      replace: `newest: ${previousRelease().clusterVersion} }`,
+    }
+    const output = run(copyWith([...additions, asReleased], ['test']), 1, frozenTest)
+    assert.match(output, /new: shape .*second.*new: code .*Flag.planted/s)
     const copy = copyWith([...additions, ...nextRelease], ['test'])
     run(copy, 0, ...rewriteSnapshot)
     run(copy, 0, frozenTest)
