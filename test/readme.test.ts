@@ -104,9 +104,11 @@ test('The README has at most 1,200 words', () => {
 })
 
 test('Every guarantee links to a test file', () => {
-  const tables = pageOf('docs/reference/guarantees.md').match(/^\| guarantee \| tests \|\n(\|.*\n)+/gm)!
-  for (const [guarantee, tests] of tables.flatMap(tableRows))
-    assert.ok(tests!.includes('](../../test/'), `There is no test for: ${guarantee}`)
+  for (const path of ['docs/reference/guarantees.md', 'docs/contributing/internal-guarantees.md']) {
+    const tables = pageOf(path).match(/^\| guarantee \| tests \|\n(\|.*\n)+/gm)!
+    for (const [guarantee, tests] of tables.flatMap(tableRows))
+      assert.ok(tests!.includes('](../../test/'), `There is no test for: ${guarantee}`)
+  }
 })
 
 test('Generated tables match the code', async () => {
