@@ -21,6 +21,7 @@ const gossipAndTopology = [
   ...['membership', 'time', 'topology'],
   ...['admin-requests.ts', 'cluster-version.ts', 'load.ts', 'member-events.ts', 'status.ts'],
 ].map((name) => `cluster/${name}`)
+const documents = ['cluster/documents.ts', 'cluster/metadata-documents.ts']
 const belowNode = [...core, 'os', 'server', 'threads']
 const partsOfNode = ['node/transport', 'node/data-directory', 'node/monitoring']
 /**
@@ -36,7 +37,7 @@ const mayImportOnly: Record<string, readonly string[]> = {
   'engine/shard': [...basics, 'model/versions', 'model/slots.ts', 'engine'],
   ...Object.fromEntries(gossipAndTopology.map((path) => [path, [...basics, 'model', ...gossipAndTopology]])),
   os: [...basics, 'engine/storage'],
-  client: [...basics, 'model', 'cluster/admin-requests.ts', 'os', 'client/api'],
+  client: [...basics, 'model', 'cluster/admin-requests.ts', ...documents, 'os', 'client/api'],
   'client/api': [...basics, 'model', 'os'],
   'client/adapters': ['base', 'config.ts', 'os', 'client/api'],
   server: [...core, 'os'],
@@ -48,7 +49,7 @@ const mayImportOnly: Record<string, readonly string[]> = {
   'node/monitoring': [...core, 'os', 'server', 'node/transport'],
   'node/embedded': [...belowNode, 'client/api', 'node'],
   'index.ts': [...core, 'os', 'client/api', 'node'],
-  console: ['base', 'config.ts', 'model/names.ts', 'cluster/status.ts', 'cluster/load.ts', 'cluster/documents.ts'],
+  console: ['base', 'config.ts', 'model/names.ts', 'cluster/status.ts', 'cluster/load.ts', ...documents],
   'main.ts': ['os', 'cli'],
 }
 /** Packages without clock, randomness or I/O, which every layer may import. */

@@ -30,6 +30,13 @@ export const text: Schema<string> = { type: 'string' }
 export const integer: Schema<number> = { type: 'integer', minimum: 0 }
 export const number: Schema<number> = { type: 'number' }
 export const boolean: Schema<boolean> = { type: 'boolean' }
+export const flag: Schema<boolean> = { ...boolean, description: 'true or false' }
+export const positiveInteger: Schema<number> = {
+  type: 'integer',
+  minimum: 1,
+  maximum: Number.MAX_SAFE_INTEGER,
+  description: 'a positive integer',
+}
 export const base64url: Schema<string> = { type: 'string', pattern: '^[A-Za-z0-9_-]*$' }
 
 export const enumOf = <const Value>(values: readonly Value[]): Schema<Value> => ({ enum: values })

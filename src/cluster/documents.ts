@@ -11,6 +11,7 @@ import {
   listOf,
   named,
   number,
+  type ObjectOf,
   objectOf,
   optional,
   orNull,
@@ -23,11 +24,13 @@ import { noteSchema, statusSchema } from './status.ts'
 const nodeIds = listOf(text)
 const identity = { nodeId: text, name: optional(text), address: text }
 const place = { site: text, zone: text, weight: number }
+export type NodeJson = ObjectOf<typeof node>
 const node = { ...identity, ...place }
 const etag = { ...text, description: 'Names the nodes, their states and the settings. A change takes it in If-Match' }
 /** Partitions that cannot move until these nodes are up, or have space. */
 const blocked = optional(objectOf({ partitions: integer, nodes: nodeIds, why: text }))
 
+export type MemberJson = JsonOf<typeof member>
 const member = objectOf({
   ...node,
   state: enumOf(['joining', 'normal', 'leaving']),

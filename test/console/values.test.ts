@@ -1,7 +1,9 @@
 /** The parts of the console's pages for keys and buckets that need no browser. */
+
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { type BucketJson, guaranteesOf } from '../../src/console/pages/buckets/guarantees.ts'
+import type { BucketJson } from '../../src/cluster/metadata-documents.ts'
+import { guaranteesOf } from '../../src/console/pages/buckets/guarantees.ts'
 import {
   decodeBase64,
   formatKey,

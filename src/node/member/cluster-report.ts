@@ -1,7 +1,7 @@
 /** Describes the cluster as plain data for documents, as this node knows it in its current epoch. */
 
 import type { InspectedReplica } from '../../buckets/key-inspector.ts'
-import type { ChangeJson, ClusterJson, ExplanationJson, RingJson } from '../../cluster/documents.ts'
+import type { ChangeJson, ClusterJson, ExplanationJson, MemberJson, RingJson } from '../../cluster/documents.ts'
 import type { GatheredReports } from '../../cluster/reports.ts'
 import type { BarredVoters } from '../../cluster/topology/barred-voters.ts'
 import { explainedWithNames } from '../../cluster/topology/member-names.ts'
@@ -176,7 +176,7 @@ export function partitionCountsOf({ partitions }: Topology): ReadonlyMap<string,
   return held
 }
 
-function nodesOf(topology: Topology, isAlive: IsAlive): ClusterJson['members'] {
+function nodesOf(topology: Topology, isAlive: IsAlive): readonly MemberJson[] {
   const { members, voters } = topology
   const held = partitionCountsOf(topology)
   const sorted = members.toSorted((a, b) => compareNames(a.name ?? '', b.name ?? ''))

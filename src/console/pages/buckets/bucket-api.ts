@@ -1,7 +1,8 @@
+import type { BucketJson } from '../../../cluster/metadata-documents.ts'
 import { getJson } from '../../api.ts'
 import type { SubjectKind } from '../../components/conditions.ts'
 import { formatBytes } from '../../format.ts'
-import { type BucketJson, sizeLimitsOf } from './guarantees.ts'
+import { sizeLimitsOf } from './guarantees.ts'
 
 /** Returns the buckets in which the user has a role, by name. */
 export async function listBuckets(signal?: AbortSignal): Promise<readonly BucketJson[]> {

@@ -1,6 +1,7 @@
 /** Creates or changes a bucket, and shows what it will guarantee while the user chooses. */
 
 import { useState } from 'preact/hooks'
+import type { BucketJson } from '../../../cluster/metadata-documents.ts'
 import { BucketLimits, Limits } from '../../../config.ts'
 import { bucketNameRule, isBucketName, levelNames } from '../../../model/names.ts'
 import { getJson, sendJson } from '../../api.ts'
@@ -13,7 +14,6 @@ import { useLoad } from '../../state/requests.ts'
 import { useStatus } from '../../state/status.ts'
 import { bucketKind } from './bucket-api.ts'
 import { GuaranteeList } from './guarantee-list.tsx'
-import type { BucketJson } from './guarantees.ts'
 import { ttlOf, ttlProblem } from './ttl.ts'
 
 const defaults: BucketJson = {

@@ -1,4 +1,5 @@
 import { useState } from 'preact/hooks'
+import type { BucketJson } from '../../../cluster/metadata-documents.ts'
 import { builtInBucketNames } from '../../../model/names.ts'
 import { sendJson } from '../../api.ts'
 import { Badge } from '../../components/badge.tsx'
@@ -19,7 +20,6 @@ import { useStatus } from '../../state/status.ts'
 import { bucketKind, listBuckets, summaryOf } from './bucket-api.ts'
 import { BucketDialog } from './bucket-dialog.tsx'
 import { GuaranteeList } from './guarantee-list.tsx'
-import type { BucketJson } from './guarantees.ts'
 
 export function BucketsPage() {
   const buckets = useLoad(listBuckets, [], { isLive: true })

@@ -1,7 +1,8 @@
+import type { BucketJson } from '../../../cluster/metadata-documents.ts'
 import { Limits } from '../../../config.ts'
 import { Icon } from '../../components/icon.tsx'
 import { useStatus } from '../../state/status.ts'
-import { type BucketJson, guaranteesOf } from './guarantees.ts'
+import { guaranteesOf } from './guarantees.ts'
 
 /** Lists the guarantees of a bucket. With `before`, also shows the guarantees that a change ends. */
 export function GuaranteeList({ bucket, before }: { bucket: BucketJson; before?: BucketJson | undefined }) {

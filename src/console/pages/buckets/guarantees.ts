@@ -1,24 +1,7 @@
 /** Says in words what the properties of a bucket guarantee. docs/guides/consistency.md is the reference. */
 
+import type { BucketJson } from '../../../cluster/metadata-documents.ts'
 import { BucketLimits } from '../../../config.ts'
-import type { levelNames } from '../../../model/names.ts'
-
-type Level = (typeof levelNames)[number] | number
-
-/** A bucket as `/v1/buckets` returns it. */
-export type BucketJson = {
-  readonly name: string
-  readonly etag: string
-  readonly consistency: 'available' | 'strong'
-  readonly r: Level
-  readonly w: Level
-  readonly conflict: 'siblings' | 'lww' | 'merge'
-  readonly durability: 'sync' | 'interval' | 'os' | null
-  readonly ttl: string | null
-  readonly valueBytesMax: number
-  readonly nonAtomicMulti: boolean
-  readonly nonExclusiveNx: boolean
-}
 
 /** Returns the size up to which a put stores a value, and up to which edits grow it. */
 export function sizeLimitsOf({ conflict, valueBytesMax }: BucketJson): { readonly put: number; readonly edit: number } {
@@ -39,14 +22,14 @@ export type Guarantee = {
 type Statement = readonly [text: string, isRisk: boolean]
 
 /** Returns the replicas of one site that a level needs while none is down. */
-function countOf(level: Level, replicas: number): number {
+function countOf(level: BucketJson['r'], replicas: number): number {
   if (typeof level === 'number') return level
   if (level === 'one') return 1
   return level === 'all' ? replicas : Math.floor(replicas / 2) + 1
 }
 
-const mayDegrade = (level: Level, replicas: number): boolean => level === 'prefer-quorum' && replicas > 1
-const spansSites = (level: Level): boolean => level === 'each' || level === 'all'
+const mayDegrade = (level: BucketJson['r'], replicas: number): boolean => level === 'prefer-quorum' && replicas > 1
+const spansSites = (level: BucketJson['r']): boolean => level === 'each' || level === 'all'
 
 function reads(bucket: BucketJson, replicas: number, r: number, w: number, sites: number): Statement {
   if (bucket.consistency === 'strong') {

@@ -1,7 +1,9 @@
 /** Requests for keys. Keys always travel as `key64`, because a browser resolves `..` in a path. */
+import type { ExplanationJson } from '../../../cluster/documents.ts'
+import type { BucketJson } from '../../../cluster/metadata-documents.ts'
 import { ApiError, errorOf, getJson, request } from '../../api.ts'
 import { toast } from '../../state/toasts.ts'
-import { type BucketJson, sizeLimitsOf } from '../buckets/guarantees.ts'
+import { sizeLimitsOf } from '../buckets/guarantees.ts'
 import { type Bytes, decodeBase64, formatKey, key64Of, parseKey, utf8Of } from './bytes.ts'
 
 /** `key` is in the notation of `formatKey`. */
@@ -167,21 +169,6 @@ export function touchKey(target: KeyTarget, ttl: string): Promise<KeyWritten> {
 export const isPreconditionFailure = (error: unknown): boolean =>
   error instanceof ApiError && error.code === 'PRECONDITION_FAILED'
 
-export type ReplicaJson = {
-  readonly nodeId: string
-  readonly etag?: string
-  readonly values?: number
-  readonly isDurable?: boolean
-  readonly error?: string
-}
-
-export type Explanation = {
-  readonly partition: number
-  readonly read: readonly { readonly needed: number }[]
-  readonly write: readonly { readonly needed: number }[]
-  readonly versions: readonly ReplicaJson[]
-}
-
-export function explainKey(target: KeyTarget, signal: AbortSignal): Promise<Explanation> {
+export function explainKey(target: KeyTarget, signal: AbortSignal): Promise<ExplanationJson> {
   return getJson(pathOf(target, 'explain'), { query: { key64: 1 }, signal })
 }

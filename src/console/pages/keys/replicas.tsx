@@ -1,5 +1,6 @@
 /** Shows what each replica holds of a key. A node outside a cluster has no replicas to compare. */
 import { useEffect } from 'preact/hooks'
+import type { ExplanationJson } from '../../../cluster/documents.ts'
 import { Badge } from '../../components/badge.tsx'
 import { NodeName } from '../../components/node-name.tsx'
 import { Card } from '../../components/page.tsx'
@@ -8,7 +9,9 @@ import { type Column, Table } from '../../components/table.tsx'
 import { useLoad } from '../../state/requests.ts'
 import { useStatus } from '../../state/status.ts'
 import { nameOf } from '../members/cluster-api.ts'
-import { explainKey, type KeyTarget, type ReplicaJson } from './key-api.ts'
+import { explainKey, type KeyTarget } from './key-api.ts'
+
+type ReplicaJson = ExplanationJson['versions'][number]
 
 const followMs = 2000
 

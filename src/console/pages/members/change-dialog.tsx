@@ -2,11 +2,12 @@
 import type { ComponentChildren, ComponentProps } from 'preact'
 import { useLayoutEffect, useRef, useState } from 'preact/hooks'
 import { formatDurationOrOff } from '../../../base/duration.ts'
+import type { ClusterJson, NodeJson } from '../../../cluster/documents.ts'
 import { Button } from '../../components/button.tsx'
 import { Dialog } from '../../components/dialog.tsx'
 import { Notice } from '../../components/notice.tsx'
 import type { DialogProps } from '../../components/use-dialog.ts'
-import { type Cluster, changeCluster, type Joiner, labelOf, useCluster } from './cluster-api.ts'
+import { changeCluster, labelOf, useCluster } from './cluster-api.ts'
 
 export type ChangeProps = DialogProps & {
   title: string
@@ -55,8 +56,8 @@ export function ChangeDialog({ name, body, done, isWithdrawn, canSubmit = true, 
 }
 
 /** Returns a sentence for each node and each setting. */
-function factsOf({ members, waiting, evicted, replicationFactor, healAfterMs }: Cluster): string[] {
-  const fact = (node: Joiner & { isAlive?: boolean }, state: string): string =>
+function factsOf({ members, waiting, evicted, replicationFactor, healAfterMs }: ClusterJson): string[] {
+  const fact = (node: NodeJson & { isAlive?: boolean }, state: string): string =>
     `${labelOf(node)} is ${node.isAlive ? 'up' : 'down'}${state === 'normal' ? '' : ` and ${state}`}, ` +
     `with weight ${node.weight}${node.zone && ` in zone ${node.zone}`}.`
   return [
@@ -68,9 +69,17 @@ function factsOf({ members, waiting, evicted, replicationFactor, healAfterMs }: 
   ]
 }
 
-const nodesOf = ({ members, waiting, evicted }: Cluster): Joiner[] => [...members, ...waiting, ...evicted]
+const nodesOf = ({ members, waiting, evicted }: ClusterJson): NodeJson[] => [...members, ...waiting, ...evicted]
 
-function Differences({ before, after, children }: { before: Cluster; after: Cluster; children: ComponentChildren }) {
+function Differences({
+  before,
+  after,
+  children,
+}: {
+  before: ClusterJson
+  after: ClusterJson
+  children: ComponentChildren
+}) {
   const element = useRef<HTMLDivElement>(null)
   useLayoutEffect(() => void element.current!.scrollIntoView({ block: 'nearest' }), [after.etag])
   const known = new Set(factsOf(before))

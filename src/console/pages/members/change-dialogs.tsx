@@ -2,6 +2,7 @@
 
 import { useEffect, useState } from 'preact/hooks'
 import { formatDurationMs, formatDurationOrOff, parseDurationOrOff } from '../../../base/duration.ts'
+import type { MemberJson, NodeJson } from '../../../cluster/documents.ts'
 import { ClusterLimits, Limits } from '../../../config.ts'
 import { sendJson } from '../../api.ts'
 import { Dialog } from '../../components/dialog.tsx'
@@ -10,13 +11,13 @@ import { Notice } from '../../components/notice.tsx'
 import type { DialogProps } from '../../components/use-dialog.ts'
 import { useStatus } from '../../state/status.ts'
 import { ChangeDialog } from './change-dialog.tsx'
-import { type Joiner, labelOf, type MemberJson, nameOf, useCluster } from './cluster-api.ts'
+import { labelOf, nameOf, useCluster } from './cluster-api.ts'
 import { PlanDialog } from './plan-dialog.tsx'
 
 /** `member` is the one that the dialog was opened for, in its state of that time. */
 type MemberProps = DialogProps & { member: MemberJson }
 
-const findIn = <Node extends Joiner>(nodes: readonly Node[], { nodeId }: Joiner): Node | undefined =>
+const findIn = <Node extends NodeJson>(nodes: readonly Node[], { nodeId }: NodeJson): Node | undefined =>
   nodes.find((node) => node.nodeId === nodeId)
 
 /** Returns the latest state of a member. `name` outlasts the member. */
@@ -25,7 +26,7 @@ function useMember(member: MemberJson): MemberJson & { name: string; isGone: boo
   return { ...(latest ?? member), name: latest ? nameOf(member.nodeId) : labelOf(member), isGone: !latest }
 }
 
-export function JoinDialog({ joiners, ...props }: DialogProps & { joiners: readonly Joiner[] }) {
+export function JoinDialog({ joiners, ...props }: DialogProps & { joiners: readonly NodeJson[] }) {
   const { waiting } = useCluster()
   return (
     <PlanDialog
@@ -182,7 +183,7 @@ export function ReplicasDialog(props: DialogProps) {
   )
 }
 
-export function RemoveEvictedDialog({ node, ...props }: DialogProps & { node: Joiner }) {
+export function RemoveEvictedDialog({ node, ...props }: DialogProps & { node: NodeJson }) {
   const body = { nodeIds: [node.nodeId] }
   return (
     <PlanDialog
@@ -198,7 +199,7 @@ export function RemoveEvictedDialog({ node, ...props }: DialogProps & { node: Jo
   )
 }
 
-export function RemoveWaitingDialog({ node, ...props }: DialogProps & { node: Joiner }) {
+export function RemoveWaitingDialog({ node, ...props }: DialogProps & { node: NodeJson }) {
   return (
     <ChangeDialog
       {...props}

@@ -1,5 +1,6 @@
 import { useRef } from 'preact/hooks'
 import { formatDurationOrOff } from '../../../base/duration.ts'
+import type { ClusterJson, MemberJson, NodeJson } from '../../../cluster/documents.ts'
 import type { ClusterStatus } from '../../../cluster/status.ts'
 import { getJson } from '../../api.ts'
 import { Button } from '../../components/button.tsx'
@@ -32,9 +33,9 @@ import {
   ReplicasDialog,
   StayDialog,
 } from './change-dialogs.tsx'
-import { byName, type Cluster, ClusterContext, type Joiner, labelOf, type MemberJson, nameOf } from './cluster-api.ts'
+import { byName, ClusterContext, labelOf, nameOf } from './cluster-api.ts'
 
-type Props = { cluster: Cluster; status: ClusterStatus; open(dialog: OpenDialog): void }
+type Props = { cluster: ClusterJson; status: ClusterStatus; open(dialog: OpenDialog): void }
 
 const fewCopiesIn = (status: ClusterStatus | undefined) =>
   status?.notes?.filter(({ kind }) => kind === 'fewCopies') ?? []
@@ -46,7 +47,7 @@ export function MembersPage() {
   const wasMember = useRef(false)
   wasMember.current ||= isMember
   const cluster = useLoad(
-    async (signal) => (wasMember.current ? getJson<Cluster>('/v1/cluster', { signal }) : undefined),
+    async (signal) => (wasMember.current ? getJson<ClusterJson>('/v1/cluster', { signal }) : undefined),
     [wasMember.current],
     { isLive: true },
   )
@@ -229,9 +230,9 @@ function EvictedNodes({ cluster: { evicted }, open }: Props) {
 }
 
 function WaitingNodes({ cluster: { members, waiting }, open }: Props) {
-  const add = (joiners: Cluster['waiting']): void => open((props) => <JoinDialog {...props} joiners={joiners} />)
+  const add = (joiners: ClusterJson['waiting']): void => open((props) => <JoinDialog {...props} joiners={joiners} />)
   const addSite = (site: string): void => open((props) => <AddSiteDialog {...props} site={site} />)
-  const isOfNewSite = ({ site }: Joiner): boolean => !members.some((member) => member.site === site)
+  const isOfNewSite = ({ site }: NodeJson): boolean => !members.some((member) => member.site === site)
   const actions = may('admin') && waiting.length > 1 && !waiting.some(isOfNewSite) && (
     <Button isSmall kind="primary" onClick={() => add(waiting)}>
       Add all

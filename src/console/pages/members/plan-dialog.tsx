@@ -1,5 +1,6 @@
 /** Shows what a change of members would do, and makes it only after the user has accepted its risks. */
 import { useEffect, useState } from 'preact/hooks'
+import type { PlanJson } from '../../../cluster/documents.ts'
 import { ApiError } from '../../api.ts'
 import { Fact } from '../../components/fact.tsx'
 import { Meter } from '../../components/meter.tsx'
@@ -10,7 +11,9 @@ import { type Column, Table } from '../../components/table.tsx'
 import { formatBytes, formatCount, formatDuration, sentence } from '../../format.ts'
 import { useLoad } from '../../state/requests.ts'
 import { ChangeDialog, type ChangeProps } from './change-dialog.tsx'
-import { byName, changeCluster, nameOf, type Plan, type Share, useCluster } from './cluster-api.ts'
+import { byName, changeCluster, nameOf, useCluster } from './cluster-api.ts'
+
+type Share = NonNullable<PlanJson['nodes']>[number]
 
 /** `isInvalid`: a field shows a problem, so there is nothing to plan. */
 export function PlanDialog({ isInvalid, children, ...props }: ChangeProps & { isInvalid?: boolean }) {
@@ -23,7 +26,7 @@ export function PlanDialog({ isInvalid, children, ...props }: ChangeProps & { is
     reload,
   } = useLoad(
     async () =>
-      isInvalid || isWithdrawn ? undefined : changeCluster<Plan>(name, { ...body, mode: 'preview' }, cluster),
+      isInvalid || isWithdrawn ? undefined : changeCluster<PlanJson>(name, { ...body, mode: 'preview' }, cluster),
     inputs,
   )
   // The node knew another state than the page, which soon learns of it.
@@ -63,7 +66,7 @@ function receivedText({ receives, bytes }: Share): string {
   return bytes ? formatBytes(bytes) : formatCount(receives)
 }
 
-function PlanView({ plan }: { plan: Plan }) {
+function PlanView({ plan }: { plan: PlanJson }) {
   const { nodes, risks = [], notes = [], changes, replicasToMove = 0, bytesToMove, etaMs } = plan
   if (!plan.isPossible) return <Notice tone="neutral">{sentence(plan.why!)}</Notice>
   const most = Math.max(1, ...(nodes ?? []).map(({ after }) => after))

@@ -1,15 +1,6 @@
 /** Derives what the ring shows from `/v1/ring` and the status of the nodes. */
+import type { RingJson } from '../../../cluster/documents.ts'
 import type { NodeStatus } from '../../../cluster/status.ts'
-
-export type RingDocument = {
-  readonly epoch: number
-  readonly partitions: readonly {
-    readonly partition: number
-    readonly stage: string
-    readonly replicas: readonly string[]
-    readonly planned?: readonly string[]
-  }[]
-}
 
 export type RingNode = Pick<NodeStatus, 'nodeId' | 'name' | 'liveness' | 'condition'> & {
   readonly site?: string
@@ -44,7 +35,7 @@ const copiedStages = ['writeBothReadNew', 'cleanUp']
  * `failing` are the partitions that the impacts of the status name.
  */
 export function partitionsOf(
-  ring: RingDocument,
+  ring: Omit<RingJson, 'sites'>,
   nodes: readonly RingNode[],
   failing: ReadonlySet<number>,
 ): Partition[] {

@@ -1,5 +1,6 @@
 /** Dialogs that create and revoke tokens. */
 import { useState } from 'preact/hooks'
+import type { TokenJson, UserJson } from '../../../cluster/metadata-documents.ts'
 import { ClusterLimits } from '../../../config.ts'
 import { ApiError } from '../../api.ts'
 import { Button } from '../../components/button.tsx'
@@ -12,7 +13,7 @@ import { useAction } from '../../state/requests.ts'
 import { currentUser } from '../../state/session.ts'
 import { Shared, useShared } from '../../state/shared.ts'
 import { useOwnPassword } from './own-password.tsx'
-import { change, rightsOf, type TokenJson, type UserJson, userKind } from './user-api.ts'
+import { change, rightsOf, userKind } from './user-api.ts'
 
 type NewToken = { readonly user: string; readonly token: string }
 

@@ -1,26 +1,13 @@
-import type { Role } from '../../../model/names.ts'
+import type { UserJson, UsersChangedJson } from '../../../cluster/metadata-documents.ts'
 import { ApiError, getJson, sendJson } from '../../api.ts'
 import type { SubjectKind } from '../../components/conditions.ts'
 import { FieldError } from '../../components/form.tsx'
 import { may } from '../../state/session.ts'
 import { toast } from '../../state/toasts.ts'
 
-export type UserJson = {
-  readonly name: string
-  readonly etag: string
-  readonly role: Role
-  readonly buckets: readonly string[] | null
-}
-export type TokenJson = {
-  readonly id: string
-  readonly user: string
-  readonly description: string | null
-  readonly createdAtMs: number
-}
-
 /** Makes a change, and confirms it. Members that are down still accept the old credentials. */
 export async function change<Result>(done: string, ...request: Parameters<typeof sendJson>): Promise<Result> {
-  const result = await sendJson<Result & { unconfirmed: string[] }>(...request)
+  const result = await sendJson<Result & UsersChangedJson>(...request)
   const late = result.unconfirmed.join(', ')
   if (late === '') toast(done)
   else toast(`${done} The old users and tokens stay valid on ${late} until the change arrives there.`, 'warning')

@@ -1,5 +1,6 @@
 /** Dialogs that change users. Each says what the change allows or ends before it is made. */
 import { useState } from 'preact/hooks'
+import type { UserJson } from '../../../cluster/metadata-documents.ts'
 import { ClusterLimits, ConnectionLimits } from '../../../config.ts'
 import { isUserName, type Role, roles, userNameRule } from '../../../model/names.ts'
 import { ifNew, type Send, useSeen } from '../../components/conditions.ts'
@@ -11,7 +12,7 @@ import { useLoad } from '../../state/requests.ts'
 import { basicAuthorization, currentUser, logInAfter, resumeSession } from '../../state/session.ts'
 import { listBuckets } from '../buckets/bucket-api.ts'
 import { useOwnPassword } from './own-password.tsx'
-import { besideField, change, rightsOf, type UserJson, userKind } from './user-api.ts'
+import { besideField, change, rightsOf, userKind } from './user-api.ts'
 
 const newUser: UserJson = { name: '', etag: '', role: 'read', buckets: null }
 

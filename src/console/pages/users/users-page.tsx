@@ -1,5 +1,6 @@
 /** An admin of all buckets manages all users and tokens here. Other users see only their own. */
 
+import type { TokenJson, UserJson } from '../../../cluster/metadata-documents.ts'
 import { getJson } from '../../api.ts'
 import { Badge } from '../../components/badge.tsx'
 import { Button } from '../../components/button.tsx'
@@ -11,7 +12,7 @@ import { formatDateTime } from '../../format.ts'
 import { useLoad } from '../../state/requests.ts'
 import { currentUser, may } from '../../state/session.ts'
 import { RevokeDialog, TokenDialog } from './token-dialogs.tsx'
-import { listUsers, rightsOf, type TokenJson, type UserJson } from './user-api.ts'
+import { listUsers, rightsOf } from './user-api.ts'
 import { PasswordDialog, RemoveUserDialog, UserDialog } from './user-dialogs.tsx'
 
 type Accounts = { readonly users: readonly UserJson[]; readonly tokens: readonly TokenJson[] }

@@ -3,7 +3,8 @@
  * types of a bucket's properties. The node thread checks that their values are consistent.
  */
 import { formatDurationMs } from '../../../base/duration.ts'
-import { integer, listOf, named, objectOf, text } from '../../../base/json-schema.ts'
+import { integer, listOf, objectOf, text } from '../../../base/json-schema.ts'
+import { type BucketJson, bucketProperties, bucketSchema, bucketSize } from '../../../cluster/metadata-documents.ts'
 import { hasProperties } from '../../../cluster/topology/buckets.ts'
 import { errorOfRefusal } from '../../../cluster/topology/topology.ts'
 import type { RequestedBucketProperties } from '../../../model/bucket-shape.ts'
@@ -17,49 +18,12 @@ import { forbidden, withCaller } from '../requests/access.ts'
 import { bodySchema, ignored } from '../requests/json-body.ts'
 import { jsonResponse, type Route, responding, respondTagged, respondWith } from '../route.ts'
 import { parseTtlMs } from '../schemas/query.ts'
-import { flag, object, positiveInteger, quorum } from '../schemas/schemas.ts'
 import { findBucket } from './key-routes.ts'
 
 const path = '/v1/buckets/{bucket}'
 
-/** `null` resets `durability`, `ttl` and `valueBytesMax` to the server's setting. */
-const properties = {
-  consistency: { enum: ['available', 'strong'], description: 'available or strong' },
-  r: quorum,
-  w: quorum,
-  conflict: { enum: ['siblings', 'lww', 'merge'], description: 'siblings, lww or merge' },
-  durability: { enum: ['sync', 'interval', 'os', null], description: 'sync, interval, os or null' },
-  ttl: {
-    type: ['string', 'null'],
-    description: "a duration with its unit, such as '30s', or null",
-    'x-error': 'BAD_TTL',
-  },
-  valueBytesMax: { ...positiveInteger, type: ['integer', 'null'], description: 'a positive integer, or null' },
-  nonAtomicMulti: flag,
-  nonExclusiveNx: flag,
-}
-const size = {
-  keys: {
-    ...integer,
-    description: 'The estimated number of keys, without replicas. Missing if the node has no estimate',
-  },
-  bytes: {
-    ...integer,
-    description: 'The estimated size of the keys and their values, without replicas or compression',
-  },
-}
-const etag = {
-  ...text,
-  description:
-    'For If-Match. It changes with the properties, and when the bucket is created again. Missing in a backup',
-}
-const bucketSchema = named(
-  'Bucket',
-  object({ name: text, ...properties, etag, ...size }, ['name', ...Object.keys(properties)]),
-)
-
 /** Returns a bucket as clients see it, without its internal id. */
-function bucketJson(bucket: ResolvedBucket): Record<string, unknown> {
+function bucketJson(bucket: ResolvedBucket): Omit<BucketJson, 'etag'> {
   return {
     name: bucket.name,
     consistency: bucket.consistency,
@@ -74,10 +38,8 @@ function bucketJson(bucket: ResolvedBucket): Record<string, unknown> {
   }
 }
 
-type BucketFormat = (bucket: ResolvedBucket) => Record<string, unknown>
-
 /** Returns a function like `bucketJson` that adds the etag and the size. A bucket that is newer than the estimates is empty. */
-function withSizes({ services }: HttpContext): BucketFormat {
+function withSizes({ services }: HttpContext): (bucket: ResolvedBucket) => BucketJson {
   const sizes = services.bucketSizes()
   const empty = sizes.size > 0 ? { keys: 0, bytes: 0 } : undefined
   return (bucket) => ({
@@ -113,7 +75,10 @@ const backUpBuckets: Route = {
   path: '/v1/backup/buckets',
   summary: 'Lists buckets for a backup: valueBytesMax is null unless a bucket sets it, and --redis-bucket is ignored',
   responses: {
-    200: jsonResponse('The buckets, and the settings of the store', objectOf({ ...listMembers, etagBase })),
+    200: jsonResponse(
+      'The buckets, and the settings of the store',
+      objectOf({ ...listMembers, buckets: listOf(objectOf({ name: text, ...bucketProperties })), etagBase }),
+    ),
   },
   handle: listing(
     () => (bucket) => ({ ...bucketJson(bucket), valueBytesMax: bucket.ownValueBytesMax ?? null }),
@@ -161,7 +126,7 @@ const raiseETags: Route<{ readonly etagBase: number }> = {
 }
 
 function listing(
-  formatOf: (context: HttpContext) => BucketFormat,
+  formatOf: (context: HttpContext) => (bucket: ResolvedBucket) => object,
   settingsOf: (context: HttpContext) => object,
 ): Route['handle'] {
   return (request) =>
@@ -197,7 +162,7 @@ const putBucket: Route<
   access: 'monitor',
   summary: 'Creates a bucket, or changes its properties. Needs the role admin, unless nothing changes',
   headers: ['If-Match', 'If-None-Match'],
-  body: bodySchema({ ...properties, ...ignored({ etag, ...size }) }),
+  body: bodySchema({ ...bucketProperties, ...ignored({ etag: text, ...bucketSize }) }),
   responses: {
     200: { ...jsonResponse('Changed', bucketSchema), headers: ['ETag'] },
     201: { ...jsonResponse('Created', bucketSchema), headers: ['Location', 'ETag'] },

@@ -5,6 +5,7 @@
 import { copyOf } from '../../../base/bytes.ts'
 import { type ErrorCode, SunwiseError } from '../../../base/errors.ts'
 import type { Schema } from '../../../base/json-schema.ts'
+import { flag } from '../../../base/json-schema.ts'
 import {
   type ChangeMode,
   type ClusterChange,
@@ -23,7 +24,6 @@ import { bodySchema } from '../requests/json-body.ts'
 import type { NodeHttpRequest } from '../requests/node-request.ts'
 import { jsonResponse, type Route, responding, respondTagged } from '../route.ts'
 import { parametersOf } from '../schemas/query.ts'
-import { flag } from '../schemas/schemas.ts'
 import { findBucket } from './key-routes.ts'
 
 const errors: readonly ErrorCode[] = ['CONFLICT', 'NOT_READY', 'OVERLOADED', 'TIMEOUT']

@@ -4,14 +4,14 @@
  * the client adds up the numbers.
  */
 
-import { base64url, integer } from '../../../base/json-schema.ts'
+import { base64url, flag, integer } from '../../../base/json-schema.ts'
 import { Limits } from '../../../config.ts'
 import type { ListPage } from '../../../model/requests.ts'
 import { encodeBase64Url } from '../parsing/base64.ts'
 import { pushReceipt } from '../responses/stored-value.ts'
 import { jsonResponse, type Route, readErrors, responding } from '../route.ts'
 import { parametersOf } from '../schemas/query.ts'
-import { flag, object } from '../schemas/schemas.ts'
+import { object } from '../schemas/schemas.ts'
 import { listOptionsOf, requestPage } from './list-page.ts'
 import { beginList } from './list-route.ts'
 

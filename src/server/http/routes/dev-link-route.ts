@@ -2,10 +2,10 @@
  * The route that simulates a network partition between the sites of `sunwise dev --sites`, and
  * heals it. A button in the web console calls it. Other nodes do not have this route.
  */
+import { flag } from '../../../base/json-schema.ts'
 import { devLinkSchema } from '../../../cluster/status.ts'
 import { bodySchema } from '../requests/json-body.ts'
 import { jsonResponse, type Route, responding } from '../route.ts'
-import { flag } from '../schemas/schemas.ts'
 
 export const devLinkRoute: Route<{ readonly isCut: boolean }> = {
   operationId: 'setDevLink',

@@ -9,7 +9,7 @@
  * first degraded page.
  */
 
-import { base64url, listOf, named, text } from '../../../base/json-schema.ts'
+import { base64url, flag, listOf, named, text } from '../../../base/json-schema.ts'
 import { checkQuorum } from '../../../cluster/quorum.ts'
 import { Limits } from '../../../config.ts'
 import type { ListResponseKey, ResolvedBucket } from '../../../model/requests.ts'
@@ -21,7 +21,7 @@ import { ResponseStream } from '../response-stream.ts'
 import { errorOf, problemOfError } from '../responses/problem.ts'
 import { type Route, readErrors } from '../route.ts'
 import { parametersOf, type Query } from '../schemas/query.ts'
-import { flag, object, versionMembers } from '../schemas/schemas.ts'
+import { object, versionMembers } from '../schemas/schemas.ts'
 import { findBucket } from './key-routes.ts'
 import { appendListed, listOptionsOf, requestPage, respondWithPage } from './list-page.ts'
 

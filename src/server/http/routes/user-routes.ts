@@ -4,7 +4,16 @@
  * and only the response that creates a token contains its secret.
  */
 import { type ErrorCode, SunwiseError } from '../../../base/errors.ts'
-import { integer, listOf, named, objectOf, text } from '../../../base/json-schema.ts'
+import { flag, integer, listOf, named, objectOf, orNull, text } from '../../../base/json-schema.ts'
+import {
+  confirmation,
+  type TokenJson,
+  tokenMembers,
+  type UserJson,
+  userETag,
+  userMembers,
+  userSchema,
+} from '../../../cluster/metadata-documents.ts'
 import {
   describeToken,
   describeUser,
@@ -12,8 +21,8 @@ import {
   type UserChange,
   type UserChangeResult,
 } from '../../../cluster/topology/users.ts'
-import { ClusterLimits, ConnectionLimits } from '../../../config.ts'
-import { bucketNameRule, type Role, roles } from '../../../model/names.ts'
+import { ConnectionLimits } from '../../../config.ts'
+import type { Role } from '../../../model/names.ts'
 import { Caller } from '../../auth/caller.ts'
 import { hashPassword, isPasswordHash, withoutSessionSecret, withSessionSecret } from '../../auth/passwords.ts'
 import { createToken } from '../../auth/tokens.ts'
@@ -24,38 +33,16 @@ import { authorize, forbidden, withCaller } from '../requests/access.ts'
 import { bodySchema, ignored } from '../requests/json-body.ts'
 import type { NodeHttpRequest } from '../requests/node-request.ts'
 import { jsonResponse, type Route, responding, respondWith } from '../route.ts'
-import { flag } from '../schemas/schemas.ts'
 
 const errors: readonly ErrorCode[] = ['BAD_USER', 'CONFLICT', 'NOT_READY', 'OVERLOADED', 'QUORUM_NOT_MET', 'TIMEOUT']
 
-const userMembers = {
-  name: text,
-  role: { enum: roles, description: `one of ${roles.join(', ')}` },
-  buckets: {
-    type: ['array', 'null'],
-    items: { ...text, description: bucketNameRule },
-    minItems: 1,
-    maxItems: ClusterLimits.userBucketsMax,
-    description: `a list of 1 to ${ClusterLimits.userBucketsMax} bucket names, or null for all buckets`,
-  },
-}
-const tokenMembers = { id: text, user: text, description: { type: ['string', 'null'] }, createdAtMs: integer }
 const password = {
   ...text,
   writeOnly: true,
   description: `a text of at least ${ConnectionLimits.passwordCharactersMin} characters`,
 }
-const etag = {
-  ...text,
-  description:
-    'For If-Match. It changes with the role, the buckets and the password, and when the user is created again',
-}
-const unconfirmed = {
-  ...listOf(text),
-  description: 'Names of the members that have not applied the change yet. They apply it when they return',
-}
-const changed = named('UsersChanged', objectOf({ unconfirmed }))
-const changedUser = named('ChangedUser', objectOf({ ...userMembers, unconfirmed }))
+const changed = named('UsersChanged', objectOf(confirmation))
+const changedUser = named('ChangedUser', objectOf({ ...userMembers, ...confirmation }))
 
 const usersOf = (request: NodeHttpRequest) => request.httpContext.services.users
 
@@ -105,7 +92,7 @@ const getMe: Route = {
       'The user of the credentials',
       objectOf({
         ...userMembers,
-        etag: { ...etag, type: ['string', 'null'] },
+        etag: orNull(userETag),
         isOpen: { ...flag, description: 'The store has no users, so every caller is an admin' },
       }),
     ),
@@ -146,12 +133,12 @@ const listUsers: Route = {
   path: '/v1/users',
   access: 'admin',
   summary: 'Lists users and their roles',
-  responses: { 200: jsonResponse('All users', objectOf({ users: listOf(objectOf({ ...userMembers, etag })) })) },
+  responses: { 200: jsonResponse('All users', objectOf({ users: listOf(userSchema) })) },
   handle: (request) =>
     respondWith(request, {
       users: usersOf(request)
         .all()
-        .map((user) => ({ ...describeUser(user), etag: etagOfUser(user) })),
+        .map((user): UserJson => ({ ...describeUser(user), etag: etagOfUser(user) })),
     }),
 }
 
@@ -167,7 +154,9 @@ const putUser: Route<{
   access: 'admin',
   summary: 'Creates a user, or replaces its role and buckets. Only a new user needs a password',
   headers: ['If-Match', 'If-None-Match'],
-  body: bodySchema({ role: userMembers.role, buckets: userMembers.buckets, password, ...ignored({ etag }) }, ['role']),
+  body: bodySchema({ role: userMembers.role, buckets: userMembers.buckets, password, ...ignored({ etag: userETag }) }, [
+    'role',
+  ]),
   responses: { 200: jsonResponse('Changed', changedUser), 201: jsonResponse('Created', changedUser) },
   errors: [...errors, 'PRECONDITION_FAILED'],
   handle(request, { params: { name }, body }) {
@@ -237,7 +226,7 @@ const listTokens: Route = {
       const tokens = usersOf(request)
         .tokens()
         .filter(({ user }) => caller.may('admin') || user === caller.name)
-      respondWith(request, { tokens: tokens.map(describeToken) })
+      respondWith(request, { tokens: tokens.map<TokenJson>(describeToken) })
     }),
 }
 
@@ -255,7 +244,7 @@ const postToken: Route<{ readonly user?: string; readonly description?: string }
   responses: {
     201: jsonResponse(
       'Created. No other response has the secret',
-      objectOf({ ...tokenMembers, token: text, unconfirmed }),
+      objectOf({ ...tokenMembers, token: text, ...confirmation }),
     ),
   },
   errors: [...errors, 'PRECONDITION_FAILED', 'USER_NOT_FOUND'],

@@ -1,6 +1,6 @@
 /** `POST /v1/rows/{bucket}`: writes a page of rows for a restore (buckets/row-writes.ts). */
 import { SunwiseError } from '../../../base/errors.ts'
-import { integer, listOf, objectOf } from '../../../base/json-schema.ts'
+import { flag, integer, listOf, objectOf } from '../../../base/json-schema.ts'
 import { checkRows, type WrittenRows, writeRows } from '../../../buckets/row-writes.ts'
 import { rowsContentType, rowsPageBytes } from '../../../cluster/bulk/rows.ts'
 import { versionSetBytesMax } from '../../../config.ts'
@@ -14,7 +14,7 @@ import type { NodeHttpRequest } from '../requests/node-request.ts'
 import { checkBodyEncoding, collectBody } from '../requests/request-body.ts'
 import { problemOfError, problemSchema } from '../responses/problem.ts'
 import { jsonResponse, type Route, responding, respondWith, writeErrors } from '../route.ts'
-import { binary, flag } from '../schemas/schemas.ts'
+import { binary } from '../schemas/schemas.ts'
 import { findBucket } from './key-routes.ts'
 
 const loadBytesMin = 64 * 1024

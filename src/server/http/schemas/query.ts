@@ -18,6 +18,7 @@ import {
 import { type ErrorCode, SunwiseError } from '../../../base/errors.ts'
 import { base64url, type Schema } from '../../../base/json-schema.ts'
 import { quote, suggest } from '../../../base/suggestion.ts'
+import { quorum } from '../../../cluster/metadata-documents.ts'
 import { Limits } from '../../../config.ts'
 import { levelNames } from '../../../model/names.ts'
 import { type CallName, type OptionNameIn, type OptionTable, optionsIn } from '../../../model/request-options.ts'
@@ -25,7 +26,7 @@ import type { QuorumLevel, WriteIdentity } from '../../../model/requests.ts'
 import { decodeBase64Url } from '../parsing/base64.ts'
 import { decodePercent } from '../parsing/target.ts'
 import { optionDescriptions } from './option-descriptions.ts'
-import { duration, quorum, ttl, writeId } from './schemas.ts'
+import { duration, ttl, writeId } from './schemas.ts'
 
 type ParameterOption = OptionNameIn<'routes'>
 type Parsers = typeof parameterTypes

@@ -1,10 +1,8 @@
 /** JSON Schema fragments that several routes share. The fast path also loads this file, so it imports no validator. */
-import { base64url, boolean, integer, listOf, type ObjectSchema, text } from '../../../base/json-schema.ts'
-import { levelNames } from '../../../model/names.ts'
+import { base64url, integer, listOf, type ObjectSchema, text } from '../../../base/json-schema.ts'
 
 /** Without `additionalProperties`, some generators of clients allow only an empty object. */
 export const anyObject = { type: 'object', additionalProperties: true }
-export const flag = { ...boolean, description: 'true or false' }
 export const base64 = { type: 'string', contentEncoding: 'base64' }
 /** A body of raw bytes. Without the format, a generated client would encode it as JSON. */
 export const binary = { type: 'string', format: 'binary' }
@@ -12,16 +10,6 @@ export const writeId = { type: 'integer', minimum: 1, maximum: Number.MAX_SAFE_I
 /** Only the form. `parseDurationMs` knows the units. */
 export const duration = { type: 'string', pattern: '^([0-9]{1,16}(\\.[0-9]{1,20})? ?[A-Za-z]{1,12} ?){1,6}$' }
 export const ttl = { anyOf: [duration, { const: 'none' }] }
-export const positiveInteger = {
-  type: 'integer',
-  minimum: 1,
-  maximum: Number.MAX_SAFE_INTEGER,
-  description: 'a positive integer',
-}
-export const quorum = {
-  anyOf: [{ enum: levelNames }, positiveInteger],
-  description: `${levelNames.join(', ')} or a positive integer`,
-}
 
 /** Returns the schema of an object that may gain further fields. */
 export function object(properties: ObjectSchema['properties'], required: readonly string[] = []): ObjectSchema {
