@@ -156,3 +156,13 @@ export const documents = {
   upgrade: objectOf({ previous: integer, clusterVersion: integer }),
   version: objectOf({ name: text, version: text, api: text, nodeId: text }),
 }
+
+type Lacking<Document, Added extends keyof Document> = Omit<Document, Added> & Partial<Pick<Document, Added>>
+/** The documents as a client gets them. A server of an earlier release lacks the fields that are named here. */
+export type ReceivedDocuments = {
+  readonly status: Lacking<Documents['status'], 'notes'>
+  readonly load: Lacking<Documents['load'], 'refusals'>
+  readonly cluster: Lacking<ClusterJson, 'etag' | 'isHealAfterSet' | 'removed'>
+  readonly ring: Lacking<RingJson, 'sites'>
+}
+export type ReceivedCluster = ReceivedDocuments['cluster']

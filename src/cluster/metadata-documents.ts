@@ -57,6 +57,9 @@ export const bucketSchema = named(
   }),
 )
 
+/** Release 0.1 names no `redisBucket`. */
+export type BucketListJson = { readonly buckets: readonly BucketJson[]; readonly redisBucket?: string }
+
 export const userMembers = {
   name: text,
   role: { ...enumOf(roles), description: `one of ${roles.join(', ')}` },
@@ -77,6 +80,8 @@ export const userSchema = objectOf({ ...userMembers, etag: userETag })
 
 export type TokenJson = ObjectOf<typeof tokenMembers>
 export const tokenMembers = { id: text, user: text, description: orNull(text), createdAtMs: integer }
+
+export type LoginLists = { readonly users: readonly UserJson[]; readonly tokens: readonly TokenJson[] }
 
 /** The response to each change of a user or a token has these members. */
 export type UsersChangedJson = ObjectOf<typeof confirmation>

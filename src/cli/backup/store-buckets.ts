@@ -11,10 +11,10 @@ export type StoreBuckets = {
 }
 
 export async function storeBucketsOf(client: HttpClient): Promise<StoreBuckets> {
-  const { document } = await client.admin('GET', 'backup/buckets')
+  const { document } = await client.admin<Partial<StoreBuckets>>('GET', 'backup/buckets')
   return {
-    buckets: rowsOf(document, 'buckets') as readonly BucketSettings[],
+    buckets: rowsOf(document, 'buckets'),
     redisBucket: redisBucketIn(document),
-    etagBase: Number(document['etagBase'] ?? 0),
+    etagBase: document.etagBase ?? 0,
   }
 }

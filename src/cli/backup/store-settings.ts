@@ -3,9 +3,10 @@ import { formatDurationOrOff } from '../../base/duration.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import type { HttpClient } from '../../client/http-client.ts'
 import { firstVersionWith } from '../../cluster/cluster-version.ts'
+import type { ReceivedCluster } from '../../cluster/documents.ts'
 import { ClusterLimits } from '../../config.ts'
 import type { StoreFacts } from '../data/store-reader.ts'
-import { type Row, rowsOf } from '../document.ts'
+import { rowsOf } from '../document.ts'
 import type { ClusterSettings, StoreSettings } from './backup-format.ts'
 
 export type SettingsTarget = {
@@ -16,15 +17,15 @@ export type SettingsTarget = {
   readonly note: (line: string) => void
 }
 
-function clusterSettingsIn(cluster: Row): ClusterSettings {
-  const sites = [...new Set(rowsOf(cluster, 'members').map(({ site }) => String(site)))].sort()
+function clusterSettingsIn(cluster: ReceivedCluster): ClusterSettings {
+  const sites = [...new Set(rowsOf(cluster, 'members').map(({ site }) => site))].sort()
   const { healAfterMs, home, spans } = cluster
-  return { healAfterMs: Number(healAfterMs), sites, home: String(home), spans: spans === true }
+  return { healAfterMs, sites, home, spans }
 }
 
 /** Returns undefined for a store of cluster version 1, whose backups the last release must read. */
 export function storeSettingsOf({ cluster }: StoreFacts, etagBase: number): StoreSettings | undefined {
-  if (cluster !== undefined && Number(cluster['clusterVersion']) >= firstVersionWith.restoredSettings)
+  if (cluster !== undefined && cluster.clusterVersion >= firstVersionWith.restoredSettings)
     return { etagBase, cluster: clusterSettingsIn(cluster) }
   return etagBase === 0 ? undefined : { etagBase, cluster: null }
 }
@@ -61,7 +62,7 @@ export async function restoreClusterSettings(target: SettingsTarget, before: Clu
     note(`warning: this cluster has ${sitesText(own)}, and that of the backup had ${sitesText(before)}`)
   if (own.healAfterMs === healAfterMs) return
   // A node of an earlier release does not say whether it was set.
-  if (facts.cluster['isHealAfterSet'] ?? own.healAfterMs !== ClusterLimits.healAfterMsDefault) {
+  if (facts.cluster.isHealAfterSet ?? own.healAfterMs !== ClusterLimits.healAfterMsDefault) {
     const now = formatDurationOrOff(own.healAfterMs)
     return note(
       `warning: heal-after stays ${now}, as it was set here, but was ${was}; see "sunwise cluster heal-after"`,

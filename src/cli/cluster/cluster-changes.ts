@@ -14,11 +14,11 @@ import { shellWord } from '../../base/suggestion.ts'
 import type { HttpClient } from '../../client/http-client.ts'
 import type { ClusterChangeName } from '../../cluster/admin-requests.ts'
 import { changesBetween } from '../../cluster/cluster-version.ts'
-import type { StatusNote } from '../../cluster/status.ts'
+import type { Documents, PlanJson } from '../../cluster/documents.ts'
 import { ClusterLimits, Limits } from '../../config.ts'
 import { type CommandContext, clientOf, hasSeveralNodes } from '../command-context.ts'
 import type { CommandOptions } from '../commands.ts'
-import { blockedText, type Row, rowsOf, show } from '../document.ts'
+import { blockedText, rowsOf, show } from '../document.ts'
 import { formatBytes, formatCount, formatDuration } from '../quantity.ts'
 import { integerFrom } from '../settings.ts'
 import { note, readLine, styled } from '../terminal.ts'
@@ -40,11 +40,8 @@ async function nodesOf(
   return { nodeIds, names: nodeIds.map(names.nameOf).join(', ') }
 }
 
-const etagOf = (document: Row): string | undefined => document['etag'] as string | undefined
-
 /** Returns a line for each note about the cluster after a change. */
-function notesText(plan: Row): string {
-  const notes = (plan['notes'] ?? []) as readonly StatusNote[]
+function notesText({ notes = [] }: PlanJson): string {
   return notes.map(({ message, advice }) => `note: after this change, ${message}. ${advice}\n`).join('')
 }
 
@@ -53,9 +50,9 @@ function notesText(plan: Row): string {
  * has confirmed it. `--yes` accepts any risks, so its change has no condition.
  * @throws SunwiseError `BAD_CONFIG` without a confirmation
  */
-async function confirm(context: ChangeContext, plan: Row): Promise<string | undefined> {
+async function confirm(context: ChangeContext, plan: PlanJson): Promise<string | undefined> {
   const { terminal, output, options } = context
-  const risks = plan['isPossible'] === true ? rowsOf(plan, 'risks') : []
+  const risks = plan.isPossible ? rowsOf(plan, 'risks') : []
   if (risks.length === 0) return undefined
   if (output === 'text') {
     const label = styled(terminal, terminal.stderr, 'yellow', 'risk:')
@@ -64,7 +61,7 @@ async function confirm(context: ChangeContext, plan: Row): Promise<string | unde
     if (options.yes !== true && notesText(plan) !== '') note(terminal, notesText(plan).trimEnd())
   }
   if (options.yes === true) return undefined
-  if ((await readLine(terminal, 'Type yes to continue: ')) === 'yes') return etagOf(plan)
+  if ((await readLine(terminal, 'Type yes to continue: ')) === 'yes') return plan.etag
   throw new SunwiseError('BAD_CONFIG', 'Nothing was changed: pass --yes to accept these risks', { extra: { risks } })
 }
 
@@ -73,26 +70,26 @@ async function change(
   context: ChangeContext,
   client: HttpClient,
   name: ClusterChangeName,
-  body: Row,
+  body: Readonly<Record<string, unknown>>,
   done: string,
 ): Promise<void> {
-  const preview = (await client.changeCluster(name, { ...body, mode: 'preview' })) as Row
+  const preview = await client.changeCluster<PlanJson>(name, { ...body, mode: 'preview' })
   // The removal of a lost site may lose less once the home has moved. The risks are then those that remain.
-  const afterHomeMove = preview['afterHomeMove'] as { readonly home: string; readonly risks: Row[] } | undefined
+  const { afterHomeMove } = preview
   const plan = afterHomeMove === undefined ? preview : { ...preview, risks: afterHomeMove.risks }
   if (context.options.dryRun === true) {
-    if (plan['isPossible'] !== true) throw new SunwiseError('CONFLICT', String(plan['why']))
+    if (!plan.isPossible) throw new SunwiseError('CONFLICT', String(plan.why))
     const names = await NodeNames.of(client)
     return await show(context, plan, () => planText(plan, names))
   }
   let etag = await confirm(context, plan)
   if (afterHomeMove !== undefined) etag = await moveHome(context, client, afterHomeMove.home, etag)
-  const changed = (await client.changeCluster(name, { ...body, mode: 'now' }, etag)) as Row
+  const changed = await client.changeCluster(name, { ...body, mode: 'now' }, etag)
   const next = 'see "sunwise status" for progress'
   await show(
     context,
     changed,
-    () => `${done}, committed in epoch ${changed['epoch']}; ${next}\n${blockedText(changed)}${notesText(plan)}`,
+    () => `${done}, committed in epoch ${changed.epoch}; ${next}\n${blockedText(changed)}${notesText(plan)}`,
   )
 }
 
@@ -106,16 +103,14 @@ async function moveHome(
   site: string,
   etag: string | undefined,
 ): Promise<string | undefined> {
-  const read = async (): Promise<Row> => (await client.cluster('cluster')) as Row
   if (output === 'text') note(terminal, `moving the home of strong buckets to ${site} first`)
-  const { home, spans } = await read()
-  const moved =
-    home === site && !spans ? { epoch: 0, etag } : ((await client.changeCluster('home', { site }, etag)) as Row)
+  const { home, spans } = await client.cluster('cluster')
+  const moved = home === site && !spans ? { epoch: 0, etag } : await client.changeCluster('home', { site }, etag)
   for (; ; await delay(pollMs)) {
-    const cluster = await read()
+    const cluster = await client.cluster('cluster')
     // With several endpoints, another node may respond, which does not have the change yet.
-    if (Number(cluster['epoch']) < Number(moved['epoch'])) continue
-    if (cluster['isHomeMoving'] === false) return etag && etagOf(moved)
+    if (cluster.epoch < moved.epoch) continue
+    if (cluster.isHomeMoving === false) return etag && moved.etag
     const cause = blockedText(cluster).trim()
     if (cause !== '') throw new SunwiseError('CONFLICT', `Cannot move the home, so nothing was removed. ${cause}`)
   }
@@ -131,25 +126,25 @@ function siteOption({ site }: CommandOptions['clusterAdd' | 'clusterRemove'], no
 export async function clusterInitCommand(context: CommandContext): Promise<void> {
   if (hasSeveralNodes(context))
     throw new SunwiseError('BAD_CONFIG', 'Cannot tell which node should found the cluster: give one --endpoint')
-  const founded = (await clientOf(context).changeCluster('init')) as Row
+  const founded = await clientOf(context).changeCluster('init')
   const { dataDir } = context.settingFlags
   const where = typeof dataDir === 'string' ? ` --data-dir ${shellWord(dataDir)}` : ''
   const next = `the other nodes join it now: see sunwise status${where}`
-  await show(context, founded, () => `founded cluster ${founded['clusterId']}; ${next}\n`)
+  await show(context, founded, () => `founded cluster ${founded.clusterId}; ${next}\n`)
 }
 
 /** Gives barred voters their votes back. */
 export async function clusterRecoverCommand(context: CommandContext): Promise<void> {
-  const changed = (await clientOf(context).changeCluster('recover')) as Row
+  const changed = await clientOf(context).changeCluster('recover')
   const next = 'see "sunwise status" for nodes that still wait for a member'
-  await show(context, changed, () => `the barred voters vote again from epoch ${changed['epoch']} on; ${next}\n`)
+  await show(context, changed, () => `the barred voters vote again from epoch ${changed.epoch} on; ${next}\n`)
 }
 
 /** Raises the cluster version. */
 export async function clusterUpgradeCommand(context: CommandContext): Promise<void> {
-  const upgrade = (await clientOf(context).changeCluster('upgrade')) as Row
+  const upgrade = await clientOf(context).changeCluster<Documents['upgrade']>('upgrade')
   const { previous, clusterVersion } = upgrade
-  const changes = changesBetween(Number(previous), Number(clusterVersion)).map((change) => `  ${change}\n`)
+  const changes = changesBetween(previous, clusterVersion).map((change) => `  ${change}\n`)
   await show(context, upgrade, () =>
     previous === clusterVersion
       ? `the cluster version is ${clusterVersion} already, the newest that the nodes support\n`
@@ -209,9 +204,8 @@ export async function clusterRemoveCommand(
   }
   // If two nodes share the name, guessing could lose the wrong one's data.
   const { nodeIds, names } = await nodesOf(client, nodes)
-  // An earlier release has no such list.
-  const { removed = [] } = (await client.cluster('cluster')) as { removed?: readonly Row[] }
-  const done = nodeIds.every((nodeId) => removed.some((node) => node['nodeId'] === nodeId))
+  const { removed = [] } = await client.cluster('cluster')
+  const done = nodeIds.every((nodeId) => removed.some((node) => node.nodeId === nodeId))
     ? `the cluster no longer waits for the data of ${names}`
     : `${names} will be removed`
   await change(context, client, 'remove', { nodeIds, force }, done)
@@ -240,7 +234,7 @@ export async function clusterAdjustCommand(context: CommandContext<'clusterAdjus
 export async function clusterReplicasCommand(context: ChangeContext, count: string | undefined): Promise<void> {
   const client = clientOf(context)
   if (count === undefined) {
-    const { replicationFactor } = (await client.cluster('cluster')) as Row
+    const { replicationFactor } = await client.cluster('cluster')
     return await show(context, { replicationFactor }, () => `${replicationFactor}\n`)
   }
   const replicationFactor = integerFrom(1)(count)
@@ -255,8 +249,8 @@ export async function clusterReplicasCommand(context: ChangeContext, count: stri
 export async function clusterHealAfterCommand(context: CommandContext, duration: string | undefined): Promise<void> {
   const client = clientOf(context)
   if (duration === undefined) {
-    const { healAfterMs } = (await client.cluster('cluster')) as Row
-    return await show(context, { healAfterMs }, () => `${formatDurationOrOff(Number(healAfterMs))}\n`)
+    const { healAfterMs } = await client.cluster('cluster')
+    return await show(context, { healAfterMs }, () => `${formatDurationOrOff(healAfterMs)}\n`)
   }
   const healAfterMs = parseDurationOrOff(duration)
   const { healAfterMsMin: least, healAfterMsMax: most } = ClusterLimits
@@ -280,19 +274,19 @@ export async function clusterHomeCommand(context: CommandContext<'clusterHome'>,
   const spans = context.options.span === true
   if (site === undefined && spans) throw new SunwiseError('BAD_CONFIG', '--span needs a home: give the name of a site')
   const client = clientOf(context)
-  const textOf = (home: unknown, isSpanning: unknown): string => `${home}${isSpanning ? ' (spanning all sites)' : ''}`
+  const textOf = (home: string, isSpanning: boolean): string => `${home}${isSpanning ? ' (spanning all sites)' : ''}`
   if (site !== undefined)
     return await change(context, client, 'home', { site, spans }, `the home moves to ${textOf(site, spans)}`)
-  const cluster = (await client.cluster('cluster')) as Row
-  const shown = { home: cluster['home'], spans: cluster['spans'] }
+  const cluster = await client.cluster('cluster')
+  const shown = { home: cluster.home, spans: cluster.spans }
   await show(context, shown, () => `${textOf(shown.home, shown.spans)}\n`)
 }
 
-function planText(plan: Row, names: NodeNames): string {
+function planText(plan: PlanJson, names: NodeNames): string {
   const risks = rowsOf(plan, 'risks').map(({ why }) => `risk: ${why}\n`)
   const verdict = (risks.join('') || 'no risks found\n') + notesText(plan)
   // The preview of a forced removal, or of removing a waiting node, has only risks.
-  if (plan['nodes'] === undefined) return verdict
+  if (plan.nodes === undefined) return verdict
   const nodes = rowsOf(plan, 'nodes').map(({ nodeId, before, after, receives, bytes }) => [
     names.nameOf(nodeId),
     before,
@@ -300,7 +294,7 @@ function planText(plan: Row, names: NodeNames): string {
     receives,
     typeof bytes === 'number' ? formatBytes(bytes) : '?',
   ])
-  const { replicasToMove, bytesToMove, etaMs } = plan
+  const { replicasToMove = 0, bytesToMove, etaMs } = plan
   const bytes = typeof bytesToMove === 'number' ? `, about ${formatBytes(bytesToMove)}` : ''
   const time = typeof etaMs === 'number' ? ` in about ${formatDuration(etaMs)}` : ''
   const table = textTable(['node', 'partitions', 'then', 'to receive', 'bytes'], nodes)
@@ -308,6 +302,6 @@ function planText(plan: Row, names: NodeNames): string {
   const moves =
     replicasToMove === 0
       ? 'no node receives a new replica'
-      : `${formatCount(Number(replicasToMove))} partition replicas move${bytes}${time}`
+      : `${formatCount(replicasToMove)} partition replicas move${bytes}${time}`
   return `${table}\n${moves}\n${verdict}`
 }

@@ -1,18 +1,19 @@
 /** `cluster members|ring|explain`: shows a cluster as tables, or as the server's JSON. */
 import { formatDurationOrOff } from '../../base/duration.ts'
+import type { ClusterJson, RingJson } from '../../cluster/documents.ts'
 import { type CommandContext, clientOf } from '../command-context.ts'
-import { blockedText, type Row, rowsOf, show } from '../document.ts'
+import { blockedText, rowsOf, show } from '../document.ts'
 import { textTable } from '../text-table.ts'
-import { NodeNames, nonMembersOf } from './node-names.ts'
+import { type ListedNode, NodeNames, nonMembersOf } from './node-names.ts'
 
 /** Maximum partition ranges per row of `cluster ring`. */
 const rangesShown = 8
 
-function hasSeveralSites(nodes: readonly Row[]): boolean {
-  return nodes.some(({ site }) => site !== nodes[0]!['site'])
+function hasSeveralSites(nodes: readonly { readonly site?: string }[]): boolean {
+  return nodes.some(({ site }) => site !== nodes[0]!.site)
 }
 
-function membersTable(members: readonly Row[]): string {
+function membersTable(members: readonly ListedNode[]): string {
   const showsSites = hasSeveralSites(members)
   const rows = members.map(({ name, nodeId, address, site, zone, weight, state, isAlive, isVoter, partitions }) => [
     name,
@@ -30,28 +31,27 @@ function membersTable(members: readonly Row[]): string {
   return textTable(['name', 'id', 'address', ...place, 'weight', 'state', 'is', 'votes', 'partitions'], rows)
 }
 
-const timeText = (timeMs: unknown): string => `${new Date(Number(timeMs)).toISOString().slice(0, 19)}Z`
+const timeText = (timeMs: number): string => `${new Date(timeMs).toISOString().slice(0, 19)}Z`
 
-function rejoinText({ name, nodeId, rejoinsUntilMs }: Row): string {
+function rejoinText({ name, nodeId, rejoinsUntilMs }: ClusterJson['evicted'][number]): string {
   return `${name ?? nodeId} was evicted, and may return until ${timeText(rejoinsUntilMs)}\n`
 }
 
-function handOverText({ nodeId, awaitedUntilMs }: Row): string {
+function handOverText({ nodeId, awaitedUntilMs }: ClusterJson['removed'][number]): string {
   if (awaitedUntilMs === undefined) return `${nodeId} was removed, and is handing over its data\n`
   return `${nodeId} was removed, and may hand over its data until ${timeText(awaitedUntilMs)}\n`
 }
 
 /** Shows the members, and the waiting and evicted nodes. */
 export async function clusterMembersCommand(context: CommandContext): Promise<void> {
-  const document = (await clientOf(context).cluster('cluster')) as Row
+  const document = await clientOf(context).cluster('cluster')
   const members = rowsOf(document, 'members').map((node) =>
-    node['evictedAtMs'] === undefined ? node : { ...node, state: 'evicting' },
+    node.evictedAtMs === undefined ? node : { ...node, state: 'evicting' },
   )
   const others = nonMembersOf(document).map((node) => ({ ...node, partitions: 0 }))
   await show(context, document, () => {
-    const setting = `heal-after ${formatDurationOrOff(Number(document['healAfterMs']))}\n`
-    const removed = (document['removed'] ?? []) as readonly Row[]
-    const former = [...rowsOf(document, 'evicted').map(rejoinText), ...removed.map(handOverText)]
+    const setting = `heal-after ${formatDurationOrOff(document.healAfterMs)}\n`
+    const former = [...rowsOf(document, 'evicted').map(rejoinText), ...(document.removed ?? []).map(handOverText)]
     return `${membersTable([...members, ...others])}\n${setting}${former.join('')}${blockedText(document)}`
   })
 }
@@ -65,16 +65,15 @@ export async function clusterRingCommand(context: CommandContext): Promise<void>
   const document = await client.cluster('ring')
   const { nameOf } = await NodeNames.of(client)
   await show(context, document, () => {
-    const listOf = (nodes: unknown): string => (Array.isArray(nodes) ? nodes.map(nameOf).join(' ') : '-')
-    const cellsOf = ({ replicas, planned }: Row): string[] => [listOf(replicas), listOf(planned)]
+    const listOf = (nodes?: readonly string[]): string => nodes?.map(nameOf).join(' ') ?? '-'
+    const cellsOf = ({ replicas, planned }: RingJson['partitions'][number]): string[] => [
+      listOf(replicas),
+      listOf(planned),
+    ]
     const groups = Map.groupBy(rowsOf(document, 'partitions'), (row) => cellsOf(row).join())
     const rows = [...groups.values()]
       .sort((a, b) => b.length - a.length)
-      .map((group) => [
-        group.length,
-        ...cellsOf(group[0]!),
-        rangesText(group.map(({ partition }) => Number(partition))),
-      ])
+      .map((group) => [group.length, ...cellsOf(group[0]!), rangesText(group.map(({ partition }) => partition))])
     return textTable(['partitions', 'replicas', 'moving to', 'which'], rows)
   })
 }
@@ -94,13 +93,15 @@ function rangesText(numbers: readonly number[]): string {
 /** Shows the replicas of a key and what each of them has. */
 export async function clusterExplainCommand(context: CommandContext, key: string): Promise<void> {
   const client = clientOf(context)
-  const document = (await client.explain(key)) as Row
+  const document = await client.explain(key)
   const { nameOf } = await NodeNames.of(client)
   await show(context, document, () => {
-    const needs = (group: unknown): string => `${(group as Row)['needed']} of ${rowsOf(group, 'replicas').length}`
-    const [reads, writes] = ['read', 'write'].map((name) => rowsOf(document, name).map(needs).join(' and '))
-    const [readNote, writeNote] = ['read', 'write'].map((name) =>
-      rowsOf(document, name).some(({ mayDegrade }) => mayDegrade) ? ' (fewer if degraded)' : '',
+    const sides = [rowsOf(document, 'read'), rowsOf(document, 'write')]
+    const [reads, writes] = sides.map((groups) =>
+      groups.map((group) => `${group.needed} of ${group.replicas.length}`).join(' and '),
+    )
+    const [readNote, writeNote] = sides.map((groups) =>
+      groups.some(({ mayDegrade }) => mayDegrade) ? ' (fewer if degraded)' : '',
     )
     const versions = rowsOf(document, 'versions')
     const showsSites = hasSeveralSites(versions)
@@ -111,12 +112,12 @@ export async function clusterExplainCommand(context: CommandContext, key: string
       etag,
     ])
     const quorums = `reads need ${reads} replicas${readNote}  writes need ${writes}${writeNote}`
-    const head = `partition ${document['partition']}  ${quorums}\n`
+    const head = `partition ${document.partition}  ${quorums}\n`
     return `${head}${textTable(['node', ...(showsSites ? ['site'] : []), 'values', 'etag'], rows)}`
   })
 }
 
-function livenessText(isAlive: unknown): string {
+function livenessText(isAlive: boolean | undefined): string {
   if (isAlive === undefined) return '-'
-  return isAlive === true ? 'up' : 'down'
+  return isAlive ? 'up' : 'down'
 }

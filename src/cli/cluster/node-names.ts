@@ -1,51 +1,50 @@
 /** Translates between the node ids in the server's documents and the names that people use. */
 import { SunwiseError } from '../../base/errors.ts'
 import type { HttpClient } from '../../client/http-client.ts'
+import type { MemberJson } from '../../cluster/documents.ts'
 import { isNodeId } from '../../model/names.ts'
-import { type Row, rowsOf } from '../document.ts'
+import { rowsOf } from '../document.ts'
 
 /** `state` is that of a member, `waiting` for a node that waits to be added, `evicted` or `forgotten`. */
-type Node = { readonly nodeId: string; readonly name?: string; readonly address?: string; readonly state: string }
+export type ListedNode = Partial<Omit<MemberJson, 'state'>> & { readonly nodeId: string; readonly state: string }
+type NodeLists = Record<'members', readonly ListedNode[]> &
+  Record<'waiting' | 'evicted' | 'unreplaced', readonly Omit<ListedNode, 'state'>[]>
 
 /** Returns the nodes of `/v1/cluster` that are no members, each with its state. */
-export function nonMembersOf(cluster: unknown): readonly Row[] {
-  const listed = ['waiting', 'evicted'].flatMap((state) =>
-    rowsOf(cluster, state).map((node): Row => ({ ...node, state })),
-  )
-  const forgotten = rowsOf(cluster, 'unreplaced').filter(
-    ({ nodeId }) => !listed.some((node) => node['nodeId'] === nodeId),
-  )
+export function nonMembersOf(cluster: NodeLists): readonly ListedNode[] {
+  const inState = (state: 'waiting' | 'evicted') => rowsOf(cluster, state).map((node) => ({ ...node, state }))
+  const listed = [...inState('waiting'), ...inState('evicted')]
+  const forgotten = rowsOf(cluster, 'unreplaced').filter(({ nodeId }) => !listed.some((node) => node.nodeId === nodeId))
   return [...listed, ...forgotten.map((node) => ({ ...node, state: 'forgotten' }))]
 }
 
 /** Of nodes with the same name or address, leaves out the evicted ones, unless there are no others. */
-function withoutSuperseded(nodes: Node[]): Node[] {
+function withoutSuperseded(nodes: ListedNode[]): ListedNode[] {
   const current = nodes.filter(({ state }) => state !== 'evicted' && state !== 'forgotten')
   return current.length > 0 ? current : nodes
 }
 
 export class NodeNames {
-  readonly #nodes: readonly Node[]
+  readonly #nodes: readonly ListedNode[]
 
   static async of(client: HttpClient): Promise<NodeNames> {
-    return new NodeNames((await client.cluster('cluster')) as Row)
+    return new NodeNames(await client.cluster('cluster'))
   }
 
-  /** `cluster` is the document of `/v1/cluster`. */
-  constructor(cluster: Row) {
-    this.#nodes = [...rowsOf(cluster, 'members'), ...nonMembersOf(cluster)].map((node) => node as Node)
+  constructor(cluster: NodeLists) {
+    this.#nodes = [...rowsOf(cluster, 'members'), ...nonMembersOf(cluster)]
   }
 
   /**
    * Returns the name of a node, or its id if it has none. A node may have the name of the one that
    * it replaces. The start of the id then tells them apart.
    */
-  readonly nameOf = (nodeId: unknown): string => {
+  readonly nameOf = (nodeId: string): string => {
     const node = this.#nodes.find((each) => each.nodeId === nodeId)
-    if (node?.name === undefined) return String(nodeId)
+    if (node?.name === undefined) return nodeId
     const { name } = node
     const isShared = withoutSuperseded(this.#nodes.filter((each) => each.name === name)).some((each) => each !== node)
-    return isShared ? `${name}(${String(nodeId).slice(0, 6)})` : name
+    return isShared ? `${name}(${nodeId.slice(0, 6)})` : name
   }
 
   /**

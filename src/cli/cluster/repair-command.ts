@@ -3,7 +3,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { SunwiseError } from '../../base/errors.ts'
 import type { Task } from '../../cluster/status.ts'
 import { type CommandContext, clientOf } from '../command-context.ts'
-import { type Row, readStatus, show } from '../document.ts'
+import { readStatus, show } from '../document.ts'
 import { ProgressBar } from '../progress.ts'
 import { formatDuration } from '../quantity.ts'
 import { NodeNames } from './node-names.ts'
@@ -15,7 +15,7 @@ const silentMsMax = 5000
 /** Starts the comparison, and waits for its end unless `--no-wait` is given. */
 export async function repairCommand(context: CommandContext<'repair'>): Promise<void> {
   const client = clientOf(context)
-  const started = (await client.repair()) as Row
+  const started = await client.repair()
   if (context.options.wait === false)
     return show(context, started, () => 'the repair has started; see "sunwise status" for its progress\n')
   const startedMs = performance.now()
@@ -42,7 +42,7 @@ export async function repairCommand(context: CommandContext<'repair'>): Promise<
   } finally {
     progress.stop()
   }
-  const silent = started['silent'] as readonly string[]
+  const { silent } = started
   if (silent.length > 0) {
     const { nameOf } = await NodeNames.of(client)
     throw unfinished(silent.map((nodeId) => `${nameOf(nodeId)} did not respond at the start`))

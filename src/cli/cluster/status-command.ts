@@ -2,16 +2,9 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { SunwiseError } from '../../base/errors.ts'
 import type { HttpClient } from '../../client/http-client.ts'
-import {
-  buildOf,
-  type ClusterStatus,
-  type NodeStatus,
-  noActionNeeded,
-  type SiteStatus,
-  type Task,
-} from '../../cluster/status.ts'
+import { buildOf, type NodeStatus, noActionNeeded, type SiteStatus, type Task } from '../../cluster/status.ts'
 import { type CommandContext, clientOf, durationOption, onSignal } from '../command-context.ts'
-import { readStatus, show } from '../document.ts'
+import { type ReceivedStatus, readStatus, show } from '../document.ts'
 import { type ExitCode, exitCodes, reportFailure } from '../failure.ts'
 import { formatBytes, formatCount, formatDuration } from '../quantity.ts'
 import { clearScreen, escapeCommands, isScreen, print, styled, type Terminal } from '../terminal.ts'
@@ -34,7 +27,7 @@ export async function statusCommand(context: CommandContext<'status'>): Promise<
 }
 
 /** Reads the status. Returns a transient error, such as that of a restarting node, instead of rejecting. */
-function tryStatus(client: HttpClient): Promise<ClusterStatus | SunwiseError> {
+function tryStatus(client: HttpClient): Promise<ReceivedStatus | SunwiseError> {
   return readStatus(client).catch((error: unknown) => {
     if (error instanceof SunwiseError && error.retryable) return error
     throw error
@@ -42,7 +35,7 @@ function tryStatus(client: HttpClient): Promise<ClusterStatus | SunwiseError> {
 }
 
 /** Polls until the status shows no problems and no work. After `limitMs`, returns the latest status. */
-async function waitForRest(client: HttpClient, limitMs: number): Promise<ClusterStatus> {
+async function waitForRest(client: HttpClient, limitMs: number): Promise<ReceivedStatus> {
   const endMs = performance.now() + limitMs
   for (;;) {
     const status = await tryStatus(client)
@@ -82,7 +75,7 @@ async function watch(context: CommandContext, client: HttpClient): Promise<ExitC
 }
 
 /** Returns the part of a status whose change is worth printing to a pipe or a file. */
-function gistOf(status: ClusterStatus | SunwiseError): string {
+function gistOf(status: ReceivedStatus | SunwiseError): string {
   if (status instanceof SunwiseError) return status.code
   return status.summary + JSON.stringify(status.notes) + status.tasks.map(taskText).join('')
 }
@@ -90,7 +83,7 @@ function gistOf(status: ClusterStatus | SunwiseError): string {
 /** Prints one status of `--watch`, or its error. Returns false if the reader of the output has gone. */
 async function showUpdate(
   { terminal, output }: CommandContext,
-  status: ClusterStatus | SunwiseError,
+  status: ReceivedStatus | SunwiseError,
   redraws: boolean,
 ): Promise<boolean> {
   if (redraws) await print(terminal.stdout, clearScreen)
@@ -104,7 +97,7 @@ async function showUpdate(
 
 function statusText(
   terminal: Terminal,
-  { atMs, clusterVersion, health, summary, impacts, sites, nodes, problems, notes = [], tasks }: ClusterStatus,
+  { atMs, clusterVersion, health, summary, impacts, sites, nodes, problems, notes = [], tasks }: ReceivedStatus,
 ): string {
   const ago = (sinceMs: number): string => formatDuration(Math.max(0, atMs - sinceMs))
   // A node that has only just missed a request may be slow, so it gets no time.

@@ -34,8 +34,7 @@ const rateHeads = ['reads/s', 'writes/s', 'traffic/s']
 async function readLoad(client: HttpClient): Promise<ClusterLoad> {
   const document = await client.cluster('load')
   rowsOf(document, 'slowRequests')
-  // A server of an earlier release counts no refusals.
-  return { refusals: [], ...(document as Omit<ClusterLoad, 'refusals'>) }
+  return { refusals: [], ...document }
 }
 
 /** Redraws a terminal until Ctrl-C. A pipe, a file and `-o json` get the load once. */

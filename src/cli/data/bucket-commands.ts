@@ -1,15 +1,16 @@
 /** `bucket list|create|delete`: shows and changes the buckets of a server. */
 import { formatDurationMs } from '../../base/duration.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import type { BucketJson } from '../../cluster/metadata-documents.ts'
 import type { CommandContext } from '../command-context.ts'
 import { clientOf, durabilityOption, durationOption, levelOption, parsedOption } from '../command-context.ts'
-import { type Row, rowsOf, show } from '../document.ts'
+import { rowsOf, show } from '../document.ts'
 import { formatBytes, formatCount, parseBytes } from '../quantity.ts'
 import { note, readLine } from '../terminal.ts'
 import { textTable } from '../text-table.ts'
 
 /** Returns the cells of a bucket by column. A cell is undefined if it does not apply, or the server has not sent it. */
-function cellsOf(bucket: Row): Row {
+function cellsOf(bucket: Partial<BucketJson>): Readonly<Record<string, unknown>> {
   const { name, consistency, r, w, conflict, durability, ttl, valueBytesMax, nonAtomicMulti, keys, bytes } = bucket
   const isStrong = consistency === 'strong'
   return {
@@ -22,7 +23,7 @@ function cellsOf(bucket: Row): Row {
     ttl,
     valueBytesMax,
     nonAtomicMulti,
-    nonExclusiveNx: conflict === 'merge' ? bucket['nonExclusiveNx'] : undefined,
+    nonExclusiveNx: conflict === 'merge' ? bucket.nonExclusiveNx : undefined,
     keys: typeof keys === 'number' ? formatCount(keys) : undefined,
     bytes: typeof bytes === 'number' ? formatBytes(bytes) : undefined,
   }
@@ -30,7 +31,7 @@ function cellsOf(bucket: Row): Row {
 
 /** Lists the buckets with their properties and estimated sizes. */
 export async function bucketListCommand(context: CommandContext): Promise<void> {
-  const document = (await clientOf(context).buckets()) as Row
+  const document = await clientOf(context).buckets()
   await show(context, document, () => {
     const rows = rowsOf(document, 'buckets').map(cellsOf)
     const isShown = (column: string): boolean => column === 'name' || rows.some((row) => row[column] !== undefined)

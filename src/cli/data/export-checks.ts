@@ -13,7 +13,7 @@ type Scope = { readonly bucket: string; readonly prefix: string | undefined }
 /** Looks for keys in the buckets that the user may see, except in `skipped`. */
 export async function surveyBuckets(client: HttpClient, skipped?: string, prefix?: string): Promise<Survey> {
   const names = rowsOf(await client.buckets(), 'buckets')
-    .map(({ name }) => String(name))
+    .map(({ name }) => name)
     .filter((name) => name !== skipped)
   const found = await Promise.allSettled(names.map((name) => bucketWithKeys(client, [{ name }], prefix)))
   return {

@@ -9,18 +9,18 @@
  * - A forgotten node, because the members refuse its data (cluster/topology/former-members.ts).
  * - A fallback, because its hints are copies of writes that a replica has stored.
  */
+import type { ClusterJson, MemberJson } from '../../cluster/documents.ts'
 import type { ClusterStatus } from '../../cluster/status.ts'
-import type { Row } from '../document.ts'
 
 /** Warns of the nodes that are evicted or being evicted, also if another node has replaced them. */
-export function evictionWarningsOf(cluster: Row): string[] {
-  const lists = ['members', 'evicted', 'waiting', 'unreplaced']
-  const nodes = lists.flatMap((list) => (cluster[list] ?? []) as readonly Row[])
+export function evictionWarningsOf(cluster: Partial<ClusterJson>): string[] {
+  const lists = ['members', 'evicted', 'waiting', 'unreplaced'] as const
+  const nodes = lists.flatMap((list): readonly Partial<MemberJson>[] => cluster[list] ?? [])
   return nodes
     .filter(({ evictedAtMs }) => evictedAtMs !== undefined)
     .map(({ nodeId, name = nodeId }) => {
       // `cluster remove` refuses a name that several nodes have had.
-      const isShared = nodes.some((other) => other['name'] === name && other['nodeId'] !== nodeId)
+      const isShared = nodes.some((other) => other.name === name && other.nodeId !== nodeId)
       return (
         `warning: ${isShared ? `the old ${name}` : name} was evicted, and may return with writes that only it has. ` +
         'Start it, and back up again once it has joined. ' +
@@ -33,7 +33,7 @@ export function evictionWarningsOf(cluster: Row): string[] {
  * Warns of the members that still have partitions which have moved away. If a member was down during
  * the move, as when it returns during its eviction, the new replicas lack its latest writes.
  */
-export function handOverWarningsOf({ tasks = [] }: Partial<ClusterStatus>): string[] {
+export function handOverWarningsOf({ tasks = [] }: Partial<Pick<ClusterStatus, 'tasks'>>): string[] {
   const advice = 'Back up again once "sunwise status" no longer shows that'
   return tasks
     .filter(({ kind }) => kind === 'leftOver')

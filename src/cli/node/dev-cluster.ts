@@ -305,10 +305,7 @@ class DevCluster {
     await using client = this.#clientOf(0)
     while (!this.#isStopping && performance.now() < byMs) {
       try {
-        const { isAtRest, members } = (await client.cluster('cluster')) as {
-          readonly isAtRest: boolean
-          readonly members: readonly unknown[]
-        }
+        const { isAtRest, members } = await client.cluster('cluster')
         if (isAtRest && members.length >= count) break
       } catch {
         // The node has ended or is busy. Both cases are handled elsewhere.

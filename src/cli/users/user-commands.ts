@@ -1,12 +1,16 @@
 /** `user add|list|remove|password` and `token create|list|revoke`. */
 import { SunwiseError } from '../../base/errors.ts'
 import type { HttpClient } from '../../client/http-client.ts'
+import type { TokenJson, UserJson, UsersChangedJson } from '../../cluster/metadata-documents.ts'
 import { bucketNameRule, isBucketName, isUserName, roles, userNameRule } from '../../model/names.ts'
 import { type CommandContext, checkEndpointsEncrypted, clientOf, parsedOption } from '../command-context.ts'
-import { type Row, rowsOf, show } from '../document.ts'
+import { rowsOf, show } from '../document.ts'
 import { escapeCommands, note } from '../terminal.ts'
 import { textTable } from '../text-table.ts'
 import { readNewPassword } from './new-password.ts'
+
+type ChangedUser = UsersChangedJson & Omit<UserJson, 'etag'>
+type NewToken = UsersChangedJson & TokenJson & { readonly token: string }
 
 /** Adds a user. Changes an existing one only if a flag asks for that. */
 export async function userAddCommand(context: CommandContext<'userAdd'>, name: string): Promise<void> {
@@ -24,42 +28,42 @@ export async function userAddCommand(context: CommandContext<'userAdd'>, name: s
   const mayReplace = keepsPassword || context.options.replace === true
   const before = await userNamed(client, name)
   if (before !== undefined && !mayReplace) throw userExists(name)
-  const limit = before?.['buckets']
-  if (given === undefined && Array.isArray(limit)) {
+  const limit = before?.buckets
+  if (given === undefined && limit) {
     const advice = `Add --buckets ${limit.join(',')} to keep that, or --buckets '*' to allow all buckets`
     throw new SunwiseError('BAD_CONFIG', `The user ${name} is limited to some buckets. ${advice}`)
   }
   const user = { role, buckets, password: keepsPassword ? undefined : await readNewPassword(context.terminal, name) }
   const tokens = before === undefined ? [] : await tokenIdsOf(client, name)
   const { isNew, document } = await (mayReplace
-    ? client.admin('PUT', `users/${name}`, user)
+    ? client.admin<ChangedUser>('PUT', `users/${name}`, user)
     : addNew(client, name, user))
   await report(context, { ...document, created: isNew }, `user ${name} ${isNew ? 'added' : 'changed'}`)
-  const hasOtherRights = before?.['role'] !== role || String(limit) !== String(document['buckets'])
+  const hasOtherRights = before?.role !== role || String(limit) !== String(document.buckets)
   if (hasOtherRights && tokens.length > 0 && context.output !== 'json')
     note(context.terminal, `its tokens have the new rights too: ${tokens.join(', ')}; see "sunwise token revoke"`)
 }
 
-async function userNamed(client: HttpClient, name: string): Promise<Row | undefined> {
-  return rowsOf((await client.admin('GET', 'users')).document, 'users').find((user) => user['name'] === name)
+async function userNamed(client: HttpClient, name: string): Promise<UserJson | undefined> {
+  return rowsOf(await client.logins('users'), 'users').find((user) => user.name === name)
 }
 
-async function tokenIdsOf(client: HttpClient, name: string): Promise<unknown[]> {
-  const tokens = rowsOf((await client.admin('GET', 'tokens')).document, 'tokens')
+async function tokenIdsOf(client: HttpClient, name: string): Promise<string[]> {
+  const tokens = rowsOf(await client.logins('tokens'), 'tokens')
   return tokens.filter(({ user }) => user === name).map(({ id }) => id)
 }
 
 /** Fails if another admin has added the name meanwhile, for example while the password was typed. */
-async function addNew(client: HttpClient, name: string, user: Row): ReturnType<HttpClient['admin']> {
+async function addNew(client: HttpClient, name: string, user: Readonly<Record<string, unknown>>) {
   try {
-    return await client.admin('PUT', `users/${name}`, user, { 'if-none-match': '*' })
+    return await client.admin<ChangedUser>('PUT', `users/${name}`, user, { 'if-none-match': '*' })
   } catch (error) {
     if (!(error instanceof SunwiseError)) throw error
     if (error.code === 'PRECONDITION_FAILED') throw userExists(name)
     // A node of release 0.1.0 refuses the condition, so only this command can check it.
     if (error.code !== 'BAD_REQUEST') throw error
     if ((await userNamed(client, name)) !== undefined) throw userExists(name)
-    return await client.admin('PUT', `users/${name}`, user)
+    return await client.admin<ChangedUser>('PUT', `users/${name}`, user)
   }
 }
 
@@ -69,17 +73,16 @@ function userExists(name: string): SunwiseError {
 }
 
 export async function userListCommand(context: CommandContext): Promise<void> {
-  const document = (await clientOf(context).admin('GET', 'users')).document
+  const document = await clientOf(context).logins('users')
   await show(context, document, () => {
-    const scopeOf = (buckets: unknown): string => (Array.isArray(buckets) ? buckets.join(',') : '*')
-    const rows = rowsOf(document, 'users').map(({ name, role, buckets }) => [name, role, scopeOf(buckets)])
+    const rows = rowsOf(document, 'users').map(({ name, role, buckets }) => [name, role, buckets?.join(',') ?? '*'])
     return textTable(['name', 'role', 'buckets'], rows)
   })
 }
 
 export async function userRemoveCommand(context: CommandContext, name: string): Promise<void> {
   checkName(name)
-  const { document } = await clientOf(context).admin('DELETE', `users/${name}`)
+  const { document } = await clientOf(context).admin<UsersChangedJson>('DELETE', `users/${name}`)
   await report(context, document, `user ${name} removed, and its tokens revoked`)
 }
 
@@ -88,7 +91,7 @@ export async function userPasswordCommand(context: CommandContext, name: string)
   checkEndpointsEncrypted(context)
   const client = clientOf(context)
   const password = await readNewPassword(context.terminal, name)
-  const { document } = await client.admin('PUT', `users/${name}/password`, { password })
+  const { document } = await client.admin<UsersChangedJson>('PUT', `users/${name}/password`, { password })
   await report(context, document, `password of ${name} changed; its tokens stay valid`)
 }
 
@@ -96,19 +99,19 @@ export async function userPasswordCommand(context: CommandContext, name: string)
 export async function tokenCreateCommand(context: CommandContext<'tokenCreate'>, user: string): Promise<void> {
   checkName(user)
   const { description } = context.options
-  const { document: result } = await clientOf(context).admin('POST', 'tokens', { user, description })
-  const message = `token ${result['id']} created for ${user}; it is shown only once`
-  await report(context, result, message, `${result['token']}\n`)
+  const { document: result } = await clientOf(context).admin<NewToken>('POST', 'tokens', { user, description })
+  const message = `token ${result.id} created for ${user}; it is shown only once`
+  await report(context, result, message, `${result.token}\n`)
 }
 
 export async function tokenListCommand(context: CommandContext): Promise<void> {
-  const document = (await clientOf(context).admin('GET', 'tokens')).document
+  const document = await clientOf(context).logins('tokens')
   await show(context, document, () => {
     const rows = rowsOf(document, 'tokens').map(({ id, user, createdAtMs, description }) => [
       id,
       user,
-      new Date(Number(createdAtMs)).toISOString().replace(/\.\d+Z$/, 'Z'),
-      escapeCommands(String(description ?? '-')),
+      new Date(createdAtMs).toISOString().replace(/\.\d+Z$/, 'Z'),
+      escapeCommands(description ?? '-'),
     ])
     return textTable(['id', 'user', 'created', 'description'], rows)
   })
@@ -118,7 +121,7 @@ export async function tokenRevokeCommand(context: CommandContext, id: string): P
   // The message does not repeat the argument, which may be the whole token.
   if (!/^[0-9a-f]{16}$/.test(id))
     throw new SunwiseError('BAD_USER', 'Give the id of the token: the 16 digits after "sunwise_". See "token list"')
-  const { document } = await clientOf(context).admin('DELETE', `tokens/${id}`)
+  const { document } = await clientOf(context).admin<UsersChangedJson>('DELETE', `tokens/${id}`)
   await report(context, document, `token ${id} revoked`)
 }
 
@@ -133,7 +136,12 @@ function parseBuckets(text: string): readonly string[] | undefined {
 }
 
 /** Says what was done, and which members do not apply it yet. */
-async function report(context: CommandContext, result: Row, done: string, output = ''): Promise<void> {
+async function report(
+  context: CommandContext,
+  result: UsersChangedJson & { readonly created?: boolean },
+  done: string,
+  output = '',
+): Promise<void> {
   await show(context, result, () => output)
   if (context.output === 'json') return
   note(context.terminal, done)
