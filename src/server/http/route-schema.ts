@@ -1,13 +1,12 @@
 /** Turns the declaration of a route into fastify's schemas, and these into validators. */
 import type { FastifySchemaCompiler } from 'fastify'
 import { SunwiseError } from '../../base/errors.ts'
-import { type ObjectSchema, type Schema, text } from '../../base/json-schema.ts'
+import { type ObjectSchema, objectOf, partial, type Schema, text } from '../../base/json-schema.ts'
 import { Limits } from '../../config.ts'
 import { bucketNameRule, isUserName, userNameRule } from '../../model/names.ts'
 import { bucketNameOf } from './parsing/target.ts'
 import type { Route } from './route.ts'
 import { parseQuery, queryParameters } from './schemas/query.ts'
-import { object } from './schemas/schemas.ts'
 
 function userNameOf(segment: string): string {
   // Decodes only ASCII, because `decodeURIComponent` throws for a single byte above it. Any other
@@ -50,10 +49,10 @@ export function requestSchemaOf({ path, query = [], isProbe }: Route): {
   const params = [...path.matchAll(/\{(\w+)\}/g)].map(([, name]) => [name, pathParameters[name!]!.schema])
   const parameters = query.map((name) => [name, queryParameters.get(name)!.schema])
   return {
-    params: object(Object.fromEntries(params)),
+    params: objectOf(Object.fromEntries(params)),
     // A probe, such as a health check, accepts any query. Some load balancers add parameters to
     // bypass caches, and a refusal would make the node look unhealthy.
-    ...(isProbe ? {} : { querystring: object(Object.fromEntries(parameters)) }),
+    ...(isProbe ? {} : { querystring: objectOf(partial(Object.fromEntries(parameters))) }),
   }
 }
 

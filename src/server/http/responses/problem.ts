@@ -9,9 +9,8 @@
  * never see stack traces, file paths or the text of an unexpected error.
  */
 import { type ErrorCode, ErrorTable, ErrorTitles, type Outcome, SunwiseError } from '../../../base/errors.ts'
-import { integer, named, text } from '../../../base/json-schema.ts'
+import { integer, named, objectOf, optional, text } from '../../../base/json-schema.ts'
 import { encodeBase64Url } from '../parsing/base64.ts'
-import { object } from '../schemas/schemas.ts'
 
 /** The media type of problem documents. */
 export const problemType = 'application/problem+json'
@@ -19,23 +18,20 @@ export const problemType = 'application/problem+json'
 export const problemSchema = named('Problem', {
   // Some codes have further members.
   additionalProperties: true,
-  ...object(
-    {
-      type: text,
-      title: text,
-      status: integer,
-      code: { enum: Object.keys(ErrorTable) },
-      detail: text,
-      outcome: {
-        enum: ['none', 'partial', 'unknown'],
-        description: 'Whether the failed request changed data: not at all, partly, or unknown',
-      },
-      retryable: { type: 'boolean', description: 'The same request may succeed later without being changed' },
-      requestId: text,
-      instance: text,
+  ...objectOf({
+    type: text,
+    title: text,
+    status: integer,
+    code: { enum: Object.keys(ErrorTable) },
+    detail: text,
+    outcome: {
+      enum: ['none', 'partial', 'unknown'],
+      description: 'Whether the failed request changed data: not at all, partly, or unknown',
     },
-    ['type', 'title', 'status', 'code', 'detail', 'outcome', 'retryable'],
-  ),
+    retryable: { type: 'boolean', description: 'The same request may succeed later without being changed' },
+    requestId: optional(text),
+    instance: optional(text),
+  }),
 })
 
 /** The detail of an unexpected error. */

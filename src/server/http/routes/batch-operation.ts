@@ -17,7 +17,7 @@
 
 import { durationExpected, isExpiryMs } from '../../../base/duration.ts'
 import { type ErrorCode, SunwiseError } from '../../../base/errors.ts'
-import { base64url, integer, listOf, named, type Schema, text } from '../../../base/json-schema.ts'
+import { base64url, integer, listOf, named, objectOf, type Schema, text } from '../../../base/json-schema.ts'
 import { quote, suggest } from '../../../base/suggestion.ts'
 import { ConnectionLimits, Limits } from '../../../config.ts'
 import { checkIdempotencyKey } from '../../../model/idempotency-key.ts'
@@ -31,7 +31,7 @@ import { checkContentType, parseContext } from '../parsing/request-fields.ts'
 import { checkKeyBytes } from '../parsing/target.ts'
 import { optionDescriptions } from '../schemas/option-descriptions.ts'
 import { identityOf, isWriteId, parseTtlMs, writeIdRule } from '../schemas/query.ts'
-import { base64, editMembers, object, ttl, writeId } from '../schemas/schemas.ts'
+import { base64, editMembers, ttl, writeId } from '../schemas/schemas.ts'
 
 type FieldType = {
   /** Describes the field in the OpenAPI document. */
@@ -120,7 +120,7 @@ function schemaOf(id: string, names: readonly OperationName[], options: typeof a
   }
   for (const { name, http, type } of options)
     fields[http] = { ...fieldTypes[type].schema, description: optionDescriptions[name] }
-  return named(id, object(fields, ['op']))
+  return named(id, { ...objectOf(fields), required: ['op'] })
 }
 
 const batchFields = fieldTableOf(batchOperations, allOptions)

@@ -9,7 +9,7 @@
  */
 
 import { SunwiseError } from '../../../base/errors.ts'
-import { integer, listOf, named, text } from '../../../base/json-schema.ts'
+import { boolean, integer, listOf, named, objectOf, optional, partial, text } from '../../../base/json-schema.ts'
 import { checkQuorum } from '../../../cluster/quorum.ts'
 import { Limits } from '../../../config.ts'
 import type { RouteOption, WithAll } from '../../../model/request-options.ts'
@@ -32,44 +32,30 @@ import { valueBytesOf } from '../responses/stored-value.ts'
 import { type Route, responding, writeErrors } from '../route.ts'
 import { responseHeaders } from '../schemas/header-names.ts'
 import { parametersOf, type Query } from '../schemas/query.ts'
-import { object, versionMembers } from '../schemas/schemas.ts'
+import { versionMembers } from '../schemas/schemas.ts'
 import { batchOperationOf, batchOperationSchema, operationsParser } from './batch-operation.ts'
 import { findBucket } from './key-routes.ts'
 import { readObjectBytes } from './list-page.ts'
 
-const receipt = object(
-  {
-    acks: integer,
-    replicas: integer,
-    degraded: { type: 'boolean' },
-    durable: { type: 'boolean' },
-    epoch: integer,
-    siblings: integer,
-    repaired: integer,
-    linearizable: { type: 'boolean' },
-    nodes: listOf(object({ node: text, isFallback: { type: 'boolean' }, isDurable: { type: 'boolean' } })),
-  },
-  ['acks', 'replicas', 'degraded', 'durable', 'epoch'],
-)
-export const resultSchema = named(
-  'BatchResult',
-  object(
-    {
-      status: integer,
-      acks: { ...text, description: responseHeaders['Sunwise-Acks'] },
-      degraded: { const: true, description: 'Present if no majority of the replicas took part. A write then has 202' },
-      linearizable: { type: 'boolean', description: 'Only in strong buckets: whether it reflects all earlier writes' },
-      receipt,
-      ...versionMembers,
-      existed: {
-        type: 'boolean',
-        description: 'Whether the key had a value. Missing for a put in an available bucket',
-      },
-      problem: problemSchema,
-    },
-    ['status'],
-  ),
-)
+const receipt = objectOf({
+  acks: integer,
+  replicas: integer,
+  degraded: boolean,
+  durable: boolean,
+  epoch: integer,
+  ...partial({ siblings: integer, repaired: integer, linearizable: boolean }),
+  nodes: optional(listOf(objectOf(partial({ node: text, isFallback: boolean, isDurable: boolean })))),
+})
+const resultMembers = partial({
+  acks: { ...text, description: responseHeaders['Sunwise-Acks'] },
+  degraded: { const: true, description: 'Present if no majority of the replicas took part. A write then has 202' },
+  linearizable: { ...boolean, description: 'Only in strong buckets: whether it reflects all earlier writes' },
+  receipt,
+  ...versionMembers,
+  existed: { ...boolean, description: 'Whether the key had a value. Missing for a put in an available bucket' },
+  problem: problemSchema,
+})
+export const resultSchema = named('BatchResult', objectOf({ status: integer, ...resultMembers }))
 
 export const batchRoute: Route = {
   operationId: 'batch',

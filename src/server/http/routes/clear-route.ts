@@ -5,7 +5,7 @@
  */
 
 import { SunwiseError, withOutcome } from '../../../base/errors.ts'
-import { base64url, flag, integer } from '../../../base/json-schema.ts'
+import { integer, objectOf } from '../../../base/json-schema.ts'
 import { checkQuorum } from '../../../cluster/quorum.ts'
 import { Limits } from '../../../config.ts'
 import type { RouteOption, WithAll } from '../../../model/request-options.ts'
@@ -19,11 +19,11 @@ import type { NodeHttpRequest } from '../requests/node-request.ts'
 import { isDegraded } from '../responses/batch-results.ts'
 import { jsonResponse, type Route, respondWith, writeErrors } from '../route.ts'
 import { parametersOf, type Query } from '../schemas/query.ts'
-import { object } from '../schemas/schemas.ts'
+import { pageMembers } from '../schemas/schemas.ts'
 import { findBucket } from './key-routes.ts'
 import { listOptionsOf, requestPage } from './list-page.ts'
 
-const cleared = object({ deleted: integer, cursor: base64url, complete: flag, degraded: flag }, ['deleted', 'complete'])
+const cleared = objectOf({ deleted: integer, ...pageMembers })
 
 export const clearRoute: Route = {
   operationId: 'clearKeys',

@@ -4,18 +4,18 @@
  * the client adds up the numbers.
  */
 
-import { base64url, flag, integer } from '../../../base/json-schema.ts'
+import { integer, objectOf } from '../../../base/json-schema.ts'
 import { Limits } from '../../../config.ts'
 import type { ListPage } from '../../../model/requests.ts'
 import { encodeBase64Url } from '../parsing/base64.ts'
 import { pushReceipt } from '../responses/stored-value.ts'
 import { jsonResponse, type Route, readErrors, responding } from '../route.ts'
 import { parametersOf } from '../schemas/query.ts'
-import { object } from '../schemas/schemas.ts'
+import { pageMembers } from '../schemas/schemas.ts'
 import { listOptionsOf, requestPage } from './list-page.ts'
 import { beginList } from './list-route.ts'
 
-const counted = object({ count: integer, cursor: base64url, complete: flag, degraded: flag }, ['count', 'complete'])
+const counted = objectOf({ count: integer, ...pageMembers })
 
 export const countRoute: Route = {
   operationId: 'countKeys',

@@ -9,7 +9,7 @@
  * first degraded page.
  */
 
-import { base64url, flag, listOf, named, text } from '../../../base/json-schema.ts'
+import { base64url, listOf, named, objectOf, partial, text } from '../../../base/json-schema.ts'
 import { checkQuorum } from '../../../cluster/quorum.ts'
 import { Limits } from '../../../config.ts'
 import type { ListResponseKey, ResolvedBucket } from '../../../model/requests.ts'
@@ -21,7 +21,7 @@ import { ResponseStream } from '../response-stream.ts'
 import { errorOf, problemOfError } from '../responses/problem.ts'
 import { type Route, readErrors } from '../route.ts'
 import { parametersOf, type Query } from '../schemas/query.ts'
-import { object, versionMembers } from '../schemas/schemas.ts'
+import { pageMembers, versionMembers } from '../schemas/schemas.ts'
 import { findBucket } from './key-routes.ts'
 import { appendListed, listOptionsOf, requestPage, respondWithPage } from './list-page.ts'
 
@@ -29,7 +29,7 @@ import { appendListed, listOptionsOf, requestPage, respondWithPage } from './lis
 const streamPageKeys = 1000
 const streamPageValues = 64
 
-const listedKey = named('ListedKey', object({ key: text, key64: base64url, ...versionMembers }))
+const listedKey = named('ListedKey', objectOf(partial({ key: text, key64: base64url, ...versionMembers })))
 
 export const listRoute: Route = {
   operationId: 'listKeys',
@@ -46,11 +46,8 @@ export const listRoute: Route = {
         'ends with a line {"problem":...} if it fails',
       headers: ['Sunwise-Acks', 'Sunwise-Degraded'],
       content: {
-        'application/json': object({ keys: listOf(listedKey), cursor: base64url, complete: flag, degraded: flag }, [
-          'keys',
-          'complete',
-        ]),
-        'application/x-ndjson': { anyOf: [listedKey, object({ degraded: { const: true } }, ['degraded'])] },
+        'application/json': objectOf({ keys: listOf(listedKey), ...pageMembers }),
+        'application/x-ndjson': { anyOf: [listedKey, objectOf({ degraded: { const: true } })] },
       },
     },
   },

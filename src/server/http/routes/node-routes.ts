@@ -1,6 +1,6 @@
 /** The routes that describe a node: its health checks, status, metrics, version and limits. */
 
-import { flag, integer, listOf, named, text } from '../../../base/json-schema.ts'
+import { flag, integer, listOf, named, objectOf, optional, text } from '../../../base/json-schema.ts'
 import { documents } from '../../../cluster/documents.ts'
 import { BucketLimits, ClusterLimits, Limits, transactionBytesMax } from '../../../config.ts'
 import { pipelineDepthMax } from '../../reply-queue.ts'
@@ -8,9 +8,8 @@ import { missingQuorum, reasonsNotReady } from '../../services.ts'
 import type { NodeHttpRequest } from '../requests/node-request.ts'
 import { jsonResponse, type Route, responding, respondWith } from '../route.ts'
 import { parametersOf } from '../schemas/query.ts'
-import { object } from '../schemas/schemas.ts'
 
-const health = named('Health', object({ ok: flag, reasons: listOf(text), warnings: listOf(text) }, ['ok', 'reasons']))
+const health = named('Health', objectOf({ ok: flag, reasons: listOf(text), warnings: optional(listOf(text)) }))
 // `isProbe` skips the checks of Host and query, which the requests of load balancers would fail.
 const healthCheck = {
   method: 'GET',

@@ -1,9 +1,9 @@
 /** Declares the routes of single keys. Their handlers are in key-routes.ts, which the fast path also calls. */
 
-import { integer, listOf, named, text } from '../../../base/json-schema.ts'
+import { integer, listOf, named, objectOf, partial, text } from '../../../base/json-schema.ts'
 import { type Route, readErrors, writeErrors } from '../route.ts'
 import { keyParameters } from '../schemas/query.ts'
-import { base64, binary, editMembers, object } from '../schemas/schemas.ts'
+import { base64, binary, editMembers } from '../schemas/schemas.ts'
 import { handleKey } from './key-routes.ts'
 
 const path = '/v1/kv/{bucket}/{key}'
@@ -19,12 +19,7 @@ const anyBytes = {
 const totals = { 'application/json': editMembers.increment }
 const siblings = named(
   'Siblings',
-  listOf(
-    object({ value64: base64, contentType: text, expiresAtMs: integer, modifiedAtMs: integer }, [
-      'value64',
-      'contentType',
-    ]),
-  ),
+  listOf(objectOf({ value64: base64, contentType: text, ...partial({ expiresAtMs: integer, modifiedAtMs: integer }) })),
 )
 const versionHeaders = [
   'ETag',
@@ -122,7 +117,7 @@ export const valueRoutes: readonly Route[] = [
     access: 'write',
     summary: 'Changes members of a set or fields of a map, in a merging bucket',
     query: keyParameters.edit,
-    streamedBody: { 'application/json': named('Changes', object(editMembers, [])) },
+    streamedBody: { 'application/json': named('Changes', objectOf(partial(editMembers))) },
     responses: {
       200: {
         description: 'Changed; the body has the totals of the fields that were incremented',

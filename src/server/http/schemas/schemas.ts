@@ -1,5 +1,5 @@
 /** JSON Schema fragments that several routes share. The fast path also loads this file, so it imports no validator. */
-import { base64url, integer, listOf, type ObjectSchema, text } from '../../../base/json-schema.ts'
+import { base64url, flag, integer, listOf, objectOf, optional, partial, text } from '../../../base/json-schema.ts'
 
 /** Without `additionalProperties`, some generators of clients allow only an empty object. */
 export const anyObject = { type: 'object', additionalProperties: true }
@@ -11,11 +11,6 @@ export const writeId = { type: 'integer', minimum: 1, maximum: Number.MAX_SAFE_I
 export const duration = { type: 'string', pattern: '^([0-9]{1,16}(\\.[0-9]{1,20})? ?[A-Za-z]{1,12} ?){1,6}$' }
 export const ttl = { anyOf: [duration, { const: 'none' }] }
 
-/** Returns the schema of an object that may gain further fields. */
-export function object(properties: ObjectSchema['properties'], required: readonly string[] = []): ObjectSchema {
-  return { type: 'object', properties, required }
-}
-
 /** The members that describe a value in JSON. */
 const storedMembers = {
   value: text,
@@ -24,13 +19,15 @@ const storedMembers = {
   expiresAtMs: integer,
   modifiedAtMs: integer,
 }
+/** The members of a response that covers only a part of the keys, unless it is `complete`. */
+export const pageMembers = { cursor: optional(base64url), complete: flag, degraded: optional(flag) }
 /** The members that describe a key that was read or written. */
 export const versionMembers = {
   etag: text,
   context: base64url,
   siblings: integer,
   ...storedMembers,
-  values: listOf(object(storedMembers)),
+  values: listOf(objectOf(partial(storedMembers))),
 }
 
 /** The parts of an edit. */
