@@ -54,7 +54,7 @@ const followedElsewhere = [
   // test/process/operations/redis-bucket.test.ts
   /Run "sunwise cluster upgrade" first/,
   // test/process/operations/previous-release.test.ts
-  /The server is too old to /,
+  /update all nodes, and run/,
   // test/process/cluster/healing.test.ts
   /end this warning with "sunwise cluster remove/,
 ]
