@@ -62,17 +62,19 @@ screenTest('nothing that was typed vanishes unasked', async ({ page, open, node,
   const editor = page.getByRole('textbox', { name: 'Value', exact: true })
   await button(page, 'Edit').click()
   await editor.fill('typed')
+  // A phone shows the choice of the bucket only beside the list.
+  const bucket = page.locator('.bucket-choice')
   for (const leave of [
     () => page.getByRole('link', { name: 'Buckets' }).click(),
     () => page.evaluate('history.back()'),
-    () => page.getByRole('combobox', { name: 'Bucket' }).selectOption('strong'),
+    ...(screen === 'laptop' ? [() => bucket.selectOption('strong')] : []),
     () => button(page, 'Cancel').click(),
     () => button(page, 'Log out').click(),
   ]) {
     await leave()
     await answer(page, 'Keep editing')
     await assertValue(editor, 'typed')
-    await assertValue(page.getByRole('combobox', { name: 'Bucket' }), 'default')
+    await assertValue(bucket, 'default')
     assert.equal(page.url(), href)
   }
   const asked = page.waitForEvent('dialog')
