@@ -52,7 +52,7 @@ import {
   repairTable,
   scaleTables,
 } from './scale.ts'
-import { billionTable, containerTable, deploymentTable, largeTable, memoryText, readLarge } from './storage-sizing.ts'
+import { billionTable, containerTable, deploymentTable, largeTable, readLarge } from './storage-sizing.ts'
 
 const root = join(import.meta.dirname, '..', '..')
 
@@ -875,7 +875,6 @@ export async function generatedSections(): Promise<Readonly<Record<string, strin
     'bench-micro': microTable(benchmarks),
     'bench-setups': setupTable(benchmarks),
     deployments: ifRatesMeasured(benchmarks, () => deploymentTable(benchmarks, readLarge(root))),
-    memory: memoryText(),
     container: containerTable(),
     sizing: ifRatesMeasured(benchmarks, () => sizingTable(benchmarks)),
     machines: machinesTable(benchmarks),

@@ -4,8 +4,6 @@ import { join } from 'node:path'
 import type { CaseResult } from '../../native-free-bench/harness/run-case.ts'
 import { machinesFor } from '../../native-free-bench/report/sizing.ts'
 import type { LargeEvidence, LargeSize } from '../../native-free-bench/soak/large-node-run.ts'
-import { nodeSamplesOf } from '../../native-free-bench/soak/recording.ts'
-import { readPublishedRun, runNames } from '../../native-free-bench/soak/report.ts'
 import { ConfigDefaults, StorageLimits } from '../../src/config.ts'
 import { leastLimitBytes } from '../../src/node/memory-limit.ts'
 import { sizesOf } from '../../src/node/node-config.ts'
@@ -109,17 +107,6 @@ export function containerTable(): string {
       row('Member with `--memory max`', 'max', { isMember: true }),
     ],
   ).join('\n')
-}
-
-/** Compares the planned memory of a member with the peaks of the long runs. */
-export function memoryText(): string {
-  const sentences = runNames
-    .flatMap((name) => readPublishedRun(name) ?? [])
-    .map(({ setup, samples }) => {
-      const peak = Math.max(...nodeSamplesOf(samples).map((node) => node.residentBytesPeak))
-      return `With \`--memory ${setup.memoryBytes / 2 ** 20}mb\`, a member's plan is ${text(residentBytesMax(setup.memoryBytes, { isMember: true }) / 1e6)} MB, and a long run peaked at ${text(peak / 1e6)} MB.`
-    })
-  return sentences.join('\n')
 }
 
 /** Returns the tables, the least `--memory` and the disk of each node. */
