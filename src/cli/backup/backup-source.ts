@@ -25,7 +25,8 @@ const badConfig = (message: string): SunwiseError => new SunwiseError('BAD_CONFI
 
 type SourceContext = CommandContext<'backupVerify' | 'backupRestore' | 'backupExport'>
 
-export const isSalvage = ({ options }: SourceContext): boolean => 'salvage' in options && options.salvage === true
+export const isSalvage = ({ options }: { options: Partial<CommandContext<'backupRestore'>['options']> }): boolean =>
+  options.salvage === true
 
 /** A path that does not exist counts as an empty directory. @throws BAD_CONFIG if a flag does not fit the path */
 export function isDirectoryOfBackups(context: SourceContext, path: string): boolean {

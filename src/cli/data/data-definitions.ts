@@ -4,6 +4,8 @@ import { admin, client, clientSettings, definer } from '../definition.ts'
 
 const levels = `${levelNames.join(', ')} or a number`
 const readLevel = { '--r <level>': `replicas that must respond: ${levels}` }
+const context = { '--context <context>': 'context of an earlier read. Only its values are replaced or deleted' }
+const ifMatch = { '--if-match <etag>': 'change the key only if it has this etag. Needs a strong bucket' }
 const idempotencyKey = { '--idempotency-key <text>': 'in a strong bucket, a repeat with the same text counts once' }
 const key64 = { '--key64': 'the keys are in base64url, for keys that are not text' }
 export const oneSite = {
@@ -31,21 +33,21 @@ export const dataCommands = {
     '--ttl <duration>': 'time until the value expires, such as 30s or 7d, or none',
     '--expires-at <time>': 'when the value expires, such as 2030-01-31T12:00:00Z',
     '--content-type <type>': 'content type of the value. Default: text for an argument, else bytes',
-    '--context <context>': 'context of an earlier read. Only the values of that read are replaced',
-    '--if-match <etag>': 'write only if the key has this etag. Needs a strong bucket',
+    ...context,
+    ...ifMatch,
     '--if-none-match': 'write only if the key has no value. Needs a strong bucket',
     ...idempotencyKey,
   }),
   delete: write('delete|del <key>', 'delete a key', {
     '--prefix': 'delete all keys that begin with this key, and print their number',
     '--all': 'with --prefix, allow the empty prefix',
-    '--context <context>': 'context of an earlier read. Only the values of that read are deleted',
-    '--if-match <etag>': 'delete only if the key has this etag. Needs a strong bucket',
+    ...context,
+    ...ifMatch,
     ...idempotencyKey,
   }),
   touch: write('touch <key>', 'give a key of a strong or merging bucket a new time to live', {
     '--ttl <duration>': { help: 'time until the value expires, such as 30s or 7d, or none', isRequired: true },
-    '--if-match <etag>': 'change the key only if it has this etag. Needs a strong bucket',
+    ...ifMatch,
     ...idempotencyKey,
   }),
   incr: write(
@@ -55,7 +57,7 @@ export const dataCommands = {
       '--min <integer>': 'fail instead of lowering the total below this. Needs a strong bucket',
       '--max <integer>': 'fail instead of raising the total above this. Needs a strong bucket',
       '--ttl <duration>': 'time until the key expires, if this command creates it',
-      '--if-match <etag>': 'change the key only if it has this etag. Needs a strong bucket',
+      ...ifMatch,
       ...idempotencyKey,
     },
   ),
