@@ -34,7 +34,7 @@ export function bodySchema(properties: ObjectSchema['properties'], required: rea
 /** Returns the schemas of members of a response that a client may send back with what it has changed. */
 export function ignored(members: ObjectSchema['properties']): ObjectSchema['properties'] {
   const description = 'as in a response. It is ignored'
-  return Object.fromEntries(Object.entries(members).map(([name, schema]) => [name, { ...schema, description }]))
+  return Object.fromEntries(Object.entries(members).map(([name, { type }]) => [name, { type, description }]))
 }
 
 /** Returns an error that names the invalid field. It omits the value, which may be a password. */
