@@ -125,9 +125,11 @@ function storageFor(
       ? memoryBytes / Math.min(...sizes.map(({ load }) => load.space.keysInMemory))
       : (overwriteFactor * perKey(largest, 'read', 'indexBytes')) / StorageLimits.tableIndexShare
   const memoryGiB = Math.ceil((keys * memoryPerKey) / GiB)
+  const plannedGiB = residentBytesMax(memoryGiB * GiB, { isMember: true }) / GiB
   return {
     ...{ keys, liveBytes, memoryPerKey, memoryGiB },
-    processGiB: Math.ceil(residentBytesMax(memoryGiB * GiB, { isMember: true }) / GiB),
+    // The page advises a limit of a quarter above the plan.
+    limitGiB: Math.ceil(1.25 * plannedGiB),
     diskGB: Math.ceil((overwriteFactor * liveBytes + memoryGiB * GiB) / 1e9),
   }
 }
@@ -151,7 +153,7 @@ export function deploymentTable(results: readonly CaseResult[], evidence: LargeE
       row('Busy cores of all nodes', ({ busyCores }) => text(busyCores, 1)),
       row('**Nodes**', ({ nodes }) => text(nodes)),
       row('**Cores per node**', ({ coresPerNode }) => text(coresPerNode)),
-      row('**Memory per node, GiB**', ({ storage }) => text(storage.processGiB)),
+      row('**Memory per node, GiB**', ({ storage }) => text(storage.limitGiB)),
       row('Of this, `--memory`', ({ storage }) => text(storage.memoryGiB)),
       row('**Disk per node, GB**', ({ storage }) => text(storage.diskGB)),
     ],
@@ -166,14 +168,14 @@ export function billionTable(evidence: LargeEvidence): string {
   const indexBytes = perKey(largest, 'read', 'indexBytes')
   const { memoryPerKey } = storageFor(clusterKeys, replicas, 'disk', evidence)
   const rows = [6, 12, 24].map((nodes) => {
-    const { keys, liveBytes, diskGB, memoryGiB, processGiB } = storageFor(clusterKeys, nodes, 'disk', evidence)
+    const { keys, liveBytes, diskGB, memoryGiB, limitGiB } = storageFor(clusterKeys, nodes, 'disk', evidence)
     return [
       text(nodes),
       `${text(keys / 1e6)} million`,
       `${text(liveBytes / 1e9)} GB`,
       `${text(diskGB)} GB`,
       `${memoryGiB} GiB`,
-      `${processGiB} GiB`,
+      `${limitGiB} GiB`,
     ]
   })
   return [
@@ -181,9 +183,6 @@ export function billionTable(evidence: LargeEvidence): string {
     `- **Memory:** index and filter take ${text(indexBytes, 1)} bytes per key. Allowing for overwrites, 1 GiB of \`--memory\``,
     `  holds ${Math.floor(GiB / memoryPerKey / 1e6)} million keys.`,
     '',
-    ...tableLines(
-      ['Nodes', 'Keys per node', 'Tables at rest', 'Disk to plan', '`--memory`', 'Memory of the process'],
-      rows,
-    ),
+    ...tableLines(['Nodes', 'Keys per node', 'Tables at rest', 'Disk to plan', '`--memory`', 'Memory limit'], rows),
   ].join('\n')
 }

@@ -134,7 +134,7 @@ export const questions: readonly Question[] = [
         against: /etcd/,
       },
       // An available bucket promises less than etcd, so this row has no baseline.
-      { caseName: 'cluster-put', work: 'synced write in an available bucket' },
+      { caseName: 'cluster-put', work: 'synced write in an available bucket, 64 in flight' },
       {
         caseName: 'merging-increment',
         work: 'synced increment in a merging bucket, pipelined',
@@ -152,7 +152,7 @@ export const questions: readonly Question[] = [
     rows: [
       {
         caseName: 'cluster-overload',
-        work: 'successful writes under overload',
+        work: 'successful pipelined writes under overload',
         cells: ({ metric }) => [
           `${numberText(metric(rateMetric('successes', overloadFactor)))} per second of ` +
             `${numberText(metric(rateMetric('offered', overloadFactor)))} offered`,

@@ -18,7 +18,7 @@ export function slowNodeCost(metric: Metric): string {
   const change = (kind: BucketKind): string =>
     `from ${numberText(metric(p99Metric(kind, noFault)))} to ${worstP99(metric, kind)} ms`
   return (
-    `We slowed down the CPU or the disk of one of three nodes. After the first ${onsetSeconds.sunwise} s, the p99 ` +
+    `One of three nodes has a slow CPU or disk. After the first ${onsetSeconds.sunwise} s, the p99 ` +
     `latency rose at worst ${change('available')} in an available bucket, and ${change('strong')} in a strong one.`
   )
 }
