@@ -124,6 +124,9 @@ export const bugs: readonly Bug[] = [
   {
     name: 'removes older backups without being asked to',
     patch: { file: addBackup, find: 'if (keep === undefined) return { ...added, removed: [] }', replace: 'keep ??= 7' },
-    test: manyNights('a backup disappears only under --keep, behind enough newer ones of its store'),
+    test: {
+      file: 'test/cli/backup/add-backup.test.ts',
+      name: 'Nothing is removed without --keep, and each removal is printed',
+    },
   },
 ]

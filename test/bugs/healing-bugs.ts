@@ -97,7 +97,7 @@ export const bugs: readonly Bug[] = [
       find: '...removedWithData.map(({ nodeId, downAtMs })',
       replace: '...removedWithData.slice(0, 0).map(({ nodeId, downAtMs })',
     },
-    test: story('removedReturns'),
+    test: { ...story('removedReturns'), name: 'Healing: deleted keys stay deleted whenever a removed node returns' },
   },
   {
     name: 'purges tombstones in a partition that it holds alone, while a removed node may return',

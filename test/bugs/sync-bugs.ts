@@ -24,8 +24,12 @@ export const bugs: readonly Bug[] = [
     test: clusterPowerCuts,
   },
   {
-    name: 'reports a backup as complete without syncing its file',
+    name: 'reports an export or a backup as complete without syncing its file',
     patch: { file: 'src/cli/data/exporter.ts', find: 'await handle.sync()', replace: '' },
-    test: clusterPowerCuts,
+    // A power cut cannot show this for a backup, whose check reads the device and so flushes the file.
+    test: {
+      file: 'test/cli/data/export-command.test.ts',
+      name: 'An export and a backup are synced in full before they get their names',
+    },
   },
 ]

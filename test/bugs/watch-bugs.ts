@@ -40,7 +40,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'subscribes only at its own node',
     patch: patchOf('cluster/watch/member-notifications.ts')('[...new Set(groups.flat(2))]', '[this.#options.self]'),
-    test: underFaults,
+    test: { ...underFaults, name: 'A watcher at a node that is no replica of its key gets each change' },
   },
   {
     name: 'reports changes outside the bounds of a watcher',

@@ -2,7 +2,8 @@
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { hash } from 'node:crypto'
-import { lstatSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
+import { existsSync, lstatSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
+import { type FileHandle, open } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { u32Bytes } from '../../../src/base/bytes.ts'
@@ -138,4 +139,27 @@ test('An inventory that names no store yields its deletions, once the user allow
   assert.match(errors, /too old to name its store.* once with --allow-other-store/)
   assert.equal((await succeed(`${line} --allow-other-store`, '', member.env)).output, '{"key":"k0","deleted":true}\n')
   assert.equal((await succeed(`export - --since ${directory}/new`, '', member.env)).output, '\n')
+})
+
+test('An export and a backup are synced in full before they get their names (slow)', async (t) => {
+  await using member = await startMember(2)
+  await using any = await open(import.meta.filename)
+  const handles: FileHandle = Object.getPrototypeOf(any)
+  const { sync } = handles
+  const out = join(temporaryDirectory(t), 'out')
+  for (const [command, file] of [
+    [`export ${out}`, out],
+    [`backup create ${out}s`, `${out}s/backup-000001/backup.sunwise`],
+  ] as const) {
+    const syncedBytes = new Map<number, number>()
+    const { mock } = t.mock.method(handles, 'sync', async function (this: FileHandle) {
+      const { ino, size } = await this.stat()
+      await sync.call(this)
+      if (!existsSync(file)) syncedBytes.set(ino, size)
+    })
+    await succeed(command, '', member.env)
+    mock.restore()
+    const { ino, size } = lstatSync(file)
+    assert.equal(syncedBytes.get(ino), size, command)
+  }
 })

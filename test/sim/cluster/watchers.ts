@@ -190,7 +190,7 @@ export class SimWatchers {
 
   begin(count: number): void {
     for (let index = 0; index < count; index++)
-      this.#all.push(new SimWatcher(this.#sim, `watcher ${index}`, (at) => this.#hubOf(at)))
+      this.#all.push(new SimWatcher(this.#sim, `watcher ${index}`, (at) => this.hubOf(at)))
     if (count > 0) this.#tick()
   }
 
@@ -200,7 +200,7 @@ export class SimWatchers {
     this.#sim.events.after(tickMs, () => this.#tick())
   }
 
-  #hubOf(at: SimNode): Watchers {
+  hubOf(at: SimNode): Watchers {
     const member = at.node
     const hub =
       this.#hubs.get(member) ??

@@ -11,6 +11,15 @@ for (const [index, story] of healingStories.entries()) {
   })
 }
 
+// In some runs of this story, the node returns before any tombstone could be purged.
+test('Healing: deleted keys stay deleted whenever a removed node returns (slow)', () => {
+  for (const round of [2, 3, 4]) {
+    const index = (firstSeed + round) * healingStories.length + healingStories.indexOf('removedReturns')
+    const seed = shortHealingPrefix + index
+    assert.deepEqual(runUnattended(seed).violations, [], `npm run sim -- --seed ${seed}`)
+  }
+})
+
 test('Healing: a seed repeats its run, with an eviction and acknowledged writes (slow)', () => {
   const seed = shortHealingPrefix + healingStories.indexOf('returns')
   const { hash, evictions, acked } = runUnattended(seed)
