@@ -49,6 +49,13 @@ export function encodeReceipt(
   return range
 }
 
+export const isDegradedReceipt = ({ u8, start }: ByteRange): boolean => u8[start + 10] !== 0
+
+export function asDegraded({ u8, start, length }: ByteRange): ByteRange {
+  const { epoch, replicas, repaired, nodes } = decodeReceipt(new ByteReader(u8, start + 4, start + length))
+  return encodeReceipt(epoch, replicas, repaired!, true, nodes!)
+}
+
 /**
  * The kind of request, which selects the fields of its receipt. `stale` is a read in a strong
  * bucket that accepts an old value.

@@ -35,6 +35,7 @@ import {
 import type { CoordinatorParts } from '../../cluster/coordinator-parts.ts'
 import { countOf, hasPosition } from '../../cluster/masks.ts'
 import { eachLevel, slowMinorityOf } from '../../cluster/quorum.ts'
+import { asDegraded, isDegradedReceipt } from '../../cluster/receipts.ts'
 import type { ReplicaPlan } from '../../cluster/replica/replica-plan.ts'
 import { ResponseTimes } from '../../cluster/response-times.ts'
 import { BucketLimits } from '../../config.ts'
@@ -104,6 +105,8 @@ class Write implements WriteOwner {
   readonly #writes: Writes
   /** Whether the key had a value before the write. Undefined until a replica has reported it. */
   #hadValue: boolean | undefined = undefined
+  /** A degraded first pass may have missed a version, which then stays however many store the second. */
+  #wasDegraded = false
 
   /** The key's set after a first pass that has left other versions. A second pass must replace them. */
   #incomplete: VersionSet | undefined = undefined
@@ -118,6 +121,7 @@ class Write implements WriteOwner {
 
   clear(): void {
     this.#hadValue = this.#incomplete = this.#assigners.primary = undefined
+    this.#wasDegraded = false
     this.#summary.release()
   }
 
@@ -287,6 +291,9 @@ class Write implements WriteOwner {
   }
 
   onReplicated(result: ResponseFrame): void {
+    const receipt = result.receiptIn(this.#writes.range)
+    const wasDegraded = this.#wasDegraded
+    this.#wasDegraded ||= isDegradedReceipt(receipt)
     // One conflict forces a second pass, even if enough other replicas reported none. After a move,
     // those may have responded while they were still empty.
     if (result.has(ResponseFlag.conflict)) {
@@ -301,7 +308,7 @@ class Write implements WriteOwner {
     const { u8, bodyStart } = this.write.frame
     const isDelete = mutationCodeAt(u8, bodyStart) === MutationKinds.delete.code
     this.#summary.flags = isDelete && this.#hadValue === true ? ResponseFlag.hadValue : 0
-    this.write.complete(this.#summary.setReceipt(result.receiptIn(this.#writes.range)))
+    this.write.complete(this.#summary.setReceipt(wasDegraded ? asDegraded(receipt) : receipt))
   }
 }
 

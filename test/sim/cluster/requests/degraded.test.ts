@@ -127,6 +127,22 @@ test('A resyncing replica never responds alone, and does not keep a whole one fr
   assert.deepEqual(outcomesAt(three), ['RESYNCING', 'QUORUM_NOT_MET', 'QUORUM_NOT_MET'])
 })
 
+test('A delete that may have missed a value says so, although its second pass reaches a quorum (slow)', () => {
+  const { sim, client, last, others } = threeNodes('second pass')
+  const [behind, dead] = others as [SimNode, SimNode]
+  // No stamp replaces a value that was written with a context, so the delete needs a second pass.
+  const { context } = client.put(last, 'key', 'seen', { context: client.get(last, 'key').context, w: 'all' })
+  behind.kill()
+  assert.equal(client.put(last, 'key', 'missed', { context }).receipt.degraded, false)
+  for (const node of [dead, last]) node.kill()
+  last.loseDisk()
+  for (const node of [behind, last]) node.start()
+  sim.pass(15_000)
+  const { acks, degraded } = client.delete(behind, 'key').receipt
+  assert.deepEqual({ acks, degraded }, { acks: 2, degraded: true })
+  assert.equal(client.delete(behind, 'key', { w: 'one' }).receipt.degraded, false)
+})
+
 test('A degraded delete is not purged before every replica has it (slow)', () => {
   const { sim, client, last, others } = threeNodes('purge')
   for (const node of others) node.kill()
