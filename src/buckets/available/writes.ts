@@ -105,7 +105,7 @@ class Write implements WriteOwner {
   readonly #writes: Writes
   /** Whether the key had a value before the write. Undefined until a replica has reported it. */
   #hadValue: boolean | undefined = undefined
-  /** A degraded first pass may have missed a version, which then stays however many store the second. */
+  /** A degraded read or first pass may have missed a version, which then stays however many store the write. */
   #wasDegraded = false
 
   /** The key's set after a first pass that has left other versions. A second pass must replace them. */
@@ -160,8 +160,11 @@ class Write implements WriteOwner {
   }
 
   #readSet(deadlineMs: number, done: (set: VersionSet | SunwiseError) => void): void {
-    const decode = (found: ResponseFrame | SunwiseError): void =>
-      done(found instanceof ResponseFrame ? decodedSet(found.body, this.#parts.actors) : found)
+    const decode = (found: ResponseFrame | SunwiseError): void => {
+      if (!(found instanceof ResponseFrame)) return done(found)
+      this.#wasDegraded ||= isDegradedReceipt(found.receiptIn(this.#writes.range))
+      done(decodedSet(found.body, this.#parts.actors))
+    }
     // A write to every site also reads every site, because the value that its context names may not
     // have reached this site yet.
     if (this.write.frame.level >= eachLevel) this.write.readAt(eachLevel, deadlineMs, decode)

@@ -530,8 +530,8 @@ export class Workload {
     const fallbacks = receipt.nodes!.filter(({ isFallback }) => isFallback).length
     write.acksAfterHints = lasting(victimId === undefined ? acks + fallbacks : acks)
     const readsFirst = attempt.repeats > 0
-    // The read before a repeat may have degraded, even if the write has not. It stays within the site.
-    const readAcks = level === 'prefer-quorum' || write.site !== attempt.site ? 0 : majority
+    // The read before a repeat stays within the site.
+    const readAcks = write.site !== attempt.site ? 0 : majority
     write.witnesses = receipt.degraded ? 0 : lasting(Math.min(acksAt(level, space), readsFirst ? readAcks : acks))
     const isQuick = events.nowMs - write.beganMs < hedgeMsLeast && shardStops === attempt.shardStops
     write.hasOneVersion = write.context !== undefined && isQuick && attempt.repeats === 0

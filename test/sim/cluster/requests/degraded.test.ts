@@ -138,8 +138,11 @@ test('A delete that may have missed a value says so, although its second pass re
   last.loseDisk()
   for (const node of [behind, last]) node.start()
   sim.pass(15_000)
-  const { acks, degraded } = client.delete(behind, 'key').receipt
-  assert.deepEqual({ acks, degraded }, { acks: 2, degraded: true })
+  // A repeat reads the key instead of a first pass.
+  for (const options of [{}, { identity: { id: 7, isRepeat: true } }]) {
+    const { acks, degraded } = client.delete(behind, 'key', options).receipt
+    assert.deepEqual({ acks, degraded }, { acks: 2, degraded: true })
+  }
   assert.equal(client.delete(behind, 'key', { w: 'one' }).receipt.degraded, false)
 })
 
