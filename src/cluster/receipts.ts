@@ -15,6 +15,7 @@ import type { Receipt, ReceiptNode } from '../model/requests.ts'
 import { hasPosition } from './masks.ts'
 
 const texts = new AsciiStringCache()
+const degradedAt = 10
 const nodeBytesMax = 256
 const cachedMax = 256
 
@@ -49,12 +50,7 @@ export function encodeReceipt(
   return range
 }
 
-export const isDegradedReceipt = ({ u8, start }: ByteRange): boolean => u8[start + 10] !== 0
-
-export function asDegraded({ u8, start, length }: ByteRange): ByteRange {
-  const { epoch, replicas, repaired, nodes } = decodeReceipt(new ByteReader(u8, start + 4, start + length))
-  return encodeReceipt(epoch, replicas, repaired!, true, nodes!)
-}
+export const isDegradedReceipt = ({ u8, start }: ByteRange): boolean => u8[start + degradedAt] !== 0
 
 /**
  * The kind of request, which selects the fields of its receipt. `stale` is a read in a strong
@@ -74,6 +70,10 @@ export class Confirmation {
 
   get isDegraded(): boolean {
     return this.#receipt.degraded
+  }
+
+  asDegraded(): Confirmation {
+    return this.isDegraded ? this : new Confirmation({ ...this.#receipt, degraded: true })
   }
 
   /**

@@ -26,7 +26,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'reports an export or a backup as complete without syncing its file',
     patch: { file: 'src/cli/data/exporter.ts', find: 'await handle.sync()', replace: '' },
-    // A power cut cannot show this for a backup, whose check reads the device and so flushes the file.
+    // The tests of power cuts do not catch this bug.
     test: {
       file: 'test/cli/data/export-command.test.ts',
       name: 'An export and a backup are synced in full before they get their names',

@@ -35,7 +35,7 @@ import {
 import type { CoordinatorParts } from '../../cluster/coordinator-parts.ts'
 import { countOf, hasPosition } from '../../cluster/masks.ts'
 import { eachLevel, slowMinorityOf } from '../../cluster/quorum.ts'
-import { asDegraded, isDegradedReceipt } from '../../cluster/receipts.ts'
+import { isDegradedReceipt } from '../../cluster/receipts.ts'
 import type { ReplicaPlan } from '../../cluster/replica/replica-plan.ts'
 import { ResponseTimes } from '../../cluster/response-times.ts'
 import { BucketLimits } from '../../config.ts'
@@ -295,7 +295,6 @@ class Write implements WriteOwner {
 
   onReplicated(result: ResponseFrame): void {
     const receipt = result.receiptIn(this.#writes.range)
-    const wasDegraded = this.#wasDegraded
     this.#wasDegraded ||= isDegradedReceipt(receipt)
     // One conflict forces a second pass, even if enough other replicas reported none. After a move,
     // those may have responded while they were still empty.
@@ -311,7 +310,8 @@ class Write implements WriteOwner {
     const { u8, bodyStart } = this.write.frame
     const isDelete = mutationCodeAt(u8, bodyStart) === MutationKinds.delete.code
     this.#summary.flags = isDelete && this.#hadValue === true ? ResponseFlag.hadValue : 0
-    this.write.complete(this.#summary.setReceipt(wasDegraded ? asDegraded(receipt) : receipt))
+    if (this.#wasDegraded) this.#summary.flags |= ResponseFlag.degraded
+    this.write.complete(this.#summary.setReceipt(receipt))
   }
 }
 

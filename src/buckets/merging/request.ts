@@ -136,10 +136,7 @@ class KeyEdit extends LastingWrite {
     if (this.needsStamp) this.noteStamp(outcome.modifiedAtMs)
     const siblings = exists ? 1 : 0
     const confirmation = responses.confirmationOf(result, sharedReplicaMap.at(this.frame.partition))
-    const ofWrite = confirmation.receiptFor(ReceiptUse.write, siblings)
-    // The flag says that the read before the edit was degraded, so the edit may have missed
-    // acknowledged writes. The acks of the write do not show that.
-    const receipt = result.has(ResponseFlag.degraded) ? { ...ofWrite, degraded: true } : ofWrite
+    const receipt = confirmation.receiptFor(ReceiptUse.write, siblings)
     if (receipt.degraded) onDegraded?.('write')
     this.deliver(undefined, {
       etag: digestText(digest),

@@ -115,9 +115,10 @@ export class ResponseBuilder {
 
   /** Returns the replicas that confirmed a response: those in its receipt, or else this node's own. */
   confirmationOf(result: ResponseFrame, mapWord: number): Confirmation {
-    return result.receiptBytes > 0
-      ? this.#receipts.of(result.receiptIn(this.#range))
-      : this.own(mapWord, result.has(ResponseFlag.durable))
+    if (result.receiptBytes === 0) return this.own(mapWord, result.has(ResponseFlag.durable))
+    const confirmation = this.#receipts.of(result.receiptIn(this.#range))
+    // An earlier step of the write may have missed acknowledged writes, which its acks do not show.
+    return result.has(ResponseFlag.degraded) ? confirmation.asDegraded() : confirmation
   }
 
   /** Returns the confirmation of this node alone. `mapWord` is from the shared replica map. */

@@ -53,7 +53,7 @@ export const ResponseFlag = {
   full: 1 << 9,
   /** After the prepare of a leader: all replicas have the record whose digest is the body. */
   unanimous: 1 << 10,
-  /** A relay, or the read before an edit, has reached less than a majority of its site. */
+  /** A relay, or any step of a write, has reached less than a majority of its site. */
   degraded: 1 << 11,
   /** Several replicas may have applied the edit. Its writer must never confirm it. */
   hedged: 1 << 12,

@@ -146,6 +146,24 @@ test('A delete that may have missed a value says so, although its second pass re
   assert.equal(client.delete(behind, 'key', { w: 'one' }).receipt.degraded, false)
 })
 
+test('A delete says so if it could ask no quorum for the write that its context names (slow)', () => {
+  const { sim, client, last, others } = threeNodes('unseen dot')
+  const [behind, dead] = others as [SimNode, SimNode]
+  const before = client.get(last, 'key').context
+  client.put(last, 'key', 'sibling', { context: before, w: 'all' })
+  behind.kill()
+  // The writer has not seen the sibling, so its new context names its own write by a dot.
+  const { context } = client.put(last, 'key', 'missed', { context: before })
+  for (const node of [dead, last]) node.kill()
+  last.loseDisk()
+  for (const node of [behind, last]) node.start()
+  sim.pass(15_000)
+  const { acks, degraded } = client.delete(behind, 'key', { context }).receipt
+  assert.deepEqual({ acks, degraded }, { acks: 2, degraded: true })
+  // This context has no dot, so the write needs no read.
+  assert.equal(client.put(behind, 'key', 'later', { context: before }).receipt.degraded, false)
+})
+
 test('A degraded delete is not purged before every replica has it (slow)', () => {
   const { sim, client, last, others } = threeNodes('purge')
   for (const node of others) node.kill()
