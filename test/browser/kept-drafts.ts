@@ -128,8 +128,12 @@ browserTest('Console: the end of a session hides a dialog and a secret from othe
   await button(page, 'New token').click()
   await box(page, 'Description').fill('typed')
   await endSession()
+  // If the login closed even for a moment, the next key would reach the dialog behind it.
+  const cover = page.getByRole('dialog', { name: 'Log in' })
+  await cover.evaluate((dialog) => dialog.addEventListener('cancel', () => dialog.setAttribute('data-left', '')))
   for (let press = 0; press < 3; press++) await page.keyboard.press('Escape')
   await untilInView(page.getByText('Your session has expired'))
+  assert.equal(await cover.getAttribute('data-left'), null)
   await submitLogin(page, login)
   await assertValue(box(page, 'Description'), 'typed')
   await button(page, 'Create token').click()

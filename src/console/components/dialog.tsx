@@ -23,32 +23,36 @@ type Props = {
   children: ComponentChildren
 }
 
-/** Keeps a `dialog` element open for as long as it is rendered. The browser keeps the focus in it. */
-export function useModal(): RefObject<HTMLDialogElement | null> {
+type Modal = { ref: RefObject<HTMLDialogElement | null>; onKeyDown(event: KeyboardEvent): void; onClose(): void }
+
+/**
+ * Returns the props that keep a `dialog` element open for as long as it is rendered. The browser
+ * keeps the focus in it. Escape only calls `dismiss`.
+ */
+export function useModal(dismiss?: (element: Modal['ref']) => void): Modal {
   const element = useRef<HTMLDialogElement>(null)
   useLayoutEffect(() => {
     const opener = document.activeElement as HTMLElement | null
     element.current?.showModal()
     return () => queueMicrotask(() => opener?.focus())
   }, [])
-  return element
+  const onKeyDown = (event: KeyboardEvent): void => {
+    if (event.key !== 'Escape' || event.isComposing) return
+    event.preventDefault()
+    dismiss?.(element)
+  }
+  // The browser closes a dialog by itself too, as for the back gesture of a phone.
+  const onClose = (): void => {
+    element.current!.showModal()
+    dismiss?.(element)
+  }
+  return { ref: element, onKeyDown, onClose }
 }
 
 /** A modal form. Escape asks before it discards what was typed. */
 export function Dialog({ title, submitLabel, cancelLabel, isDangerous, isWide, canSubmit = true, ...props }: Props) {
-  const element = useModal()
+  const modal = useModal((element) => discarding(props.onClose, element)())
   const titleId = useId()
-  const dismiss = discarding(props.onClose, element)
-  const onKeyDown = (event: KeyboardEvent): void => {
-    if (event.key !== 'Escape' || event.isComposing) return
-    event.preventDefault()
-    dismiss()
-  }
-  // The browser closes a dialog by itself too, as for the back gesture of a phone.
-  const onClosed = (): void => {
-    element.current!.showModal()
-    dismiss()
-  }
   const buttons = (
     <>
       {submitLabel && props.consent}
@@ -57,13 +61,7 @@ export function Dialog({ title, submitLabel, cancelLabel, isDangerous, isWide, c
     </>
   )
   return (
-    <dialog
-      ref={element}
-      class={isWide ? 'dialog wide' : 'dialog'}
-      aria-labelledby={titleId}
-      onKeyDown={onKeyDown}
-      onClose={onClosed}
-    >
+    <dialog {...modal} class={isWide ? 'dialog wide' : 'dialog'} aria-labelledby={titleId}>
       <Form canSubmit={canSubmit} onSubmit={() => props.onSubmit?.()} buttons={buttons}>
         <h2 id={titleId}>{title}</h2>
         <div class="dialog-body stack">{props.children}</div>

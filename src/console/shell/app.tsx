@@ -29,9 +29,8 @@ export function App() {
 
 /** Hides the page, which keeps its draft. */
 function Cover({ children }: { children: ComponentChildren }) {
-  const element = useModal()
   return (
-    <dialog ref={element} class="cover" aria-label="Log in" onClose={() => element.current!.showModal()}>
+    <dialog {...useModal()} class="cover" aria-label="Log in">
       {children}
     </dialog>
   )
