@@ -32,7 +32,8 @@ const options = { timeout: 10 * limitMs, skip: lacksFile('/proc/self/io') }
 
 const MiB = 2 ** 20
 const memoryMiB = Math.max(64, Math.ceil(megabytes / 4))
-const flags = [...redisFlags, '--shards', '1', '--memory', `${memoryMiB}mb`, '--scrub-rate', '0']
+const strongAsRedis = [...redisFlags, '--redis-bucket', 'strong']
+const flags = [...strongAsRedis, '--shards', '1', '--memory', `${memoryMiB}mb`, '--scrub-rate', '0']
 const threeHoursLater = { NODE_OPTIONS: `--import=${join(import.meta.dirname, '../fast-clock.ts')}` }
 
 const buckets = ['default', 'strong', 'merging', 'expiring'] as const
@@ -227,7 +228,8 @@ class Trial implements AsyncDisposable {
   /** Runs the steps that read the stored data on request. A list or a read uses `r` replicas. */
   async readAll(r: number): Promise<void> {
     await this.step('DBSIZE', { read: 2 * r * Math.min(bucketBytes, 220e6) }, async () => {
-      assert.ok(Math.abs(Number(await this.redis('DBSIZE')) / keys - 1) < 0.1)
+      const size = Number(await this.redis('DBSIZE'))
+      assert.ok(Math.abs(size / keys - 1) < 0.1, `DBSIZE is ${size} instead of ${keys}`)
     })
     await this.step('SCAN', { read: 2 * r * bucketBytes }, () => this.scan())
     // A watch reads each listed key again, with its whole block.
