@@ -12,7 +12,7 @@ import { EventList } from './event-list.tsx'
 import { causesBeside } from './headline.ts'
 import { NodeTable } from './node-table.tsx'
 import { SiteMap } from './site-map.tsx'
-import { Verdict } from './verdict.tsx'
+import { Notes, Verdict } from './verdict.tsx'
 
 export function OverviewPage() {
   const last = useStatus()
@@ -34,6 +34,7 @@ export function OverviewPage() {
             {!hasFault && causeList}
             <Verdict status={status} isSlow={causes.length > 0} hasRefusals={Boolean(load?.refusals.length)} />
             {hasFault && causeList}
+            <Notes status={status} />
             <TaskList tasks={status.tasks} />
             <SiteMap status={status} />
             <Charts status={status} history={history} />

@@ -11,7 +11,7 @@ type Props = { status: ClusterStatus; isSlow?: boolean; hasRefusals?: boolean }
 
 /** The summary of the status, and then the impacts and problems that it leaves out. */
 export function Verdict({ status, isSlow, hasRefusals }: Props) {
-  const { health, impacts, problems, notes = [], nodes, atMs } = status
+  const { health, impacts, problems, nodes, atMs } = status
   // The cluster is healthy then, but its applications may not be.
   const tone = hasRefusals && health !== 'critical' ? 'warning' : health
   // The status knows only faults, and must not contradict the causes of slowness above it.
@@ -21,7 +21,6 @@ export function Verdict({ status, isSlow, hasRefusals }: Props) {
   const named = (headline.endsWith(noActionNeeded) ? summary : headline).toLowerCase()
   const others = problems.filter(({ kind, message }) => kind !== 'noQuorum' && !named.includes(message.toLowerCase()))
   const otherImpacts = impacts.filter(({ message }) => !summary.includes(capitalized(message, [])))
-  const otherNotes = notes.filter(({ message }) => !summary.includes(message))
   return (
     <section class={`verdict card ${tone}`} aria-label="Status">
       <div class="verdict-summary">
@@ -52,17 +51,27 @@ export function Verdict({ status, isSlow, hasRefusals }: Props) {
             </div>
           </li>
         ))}
-        {otherNotes.map(({ kind, message, advice }) => (
-          <li key={message} class="problem neutral">
-            <Icon name={toneIcons.neutral} />
-            <div>
-              <strong>{kind === 'fewCopies' ? capitalized(message, nodes) : message}</strong>
-              <p class="muted">{withCommands(sentence(advice))}</p>
-            </div>
-          </li>
-        ))}
       </ul>
     </section>
+  )
+}
+
+/** The notes that the summary leaves out. They are never urgent, so they stand below all warnings. */
+export function Notes({ status: { notes = [], summary, nodes } }: Pick<Props, 'status'>) {
+  const otherNotes = notes.filter(({ message }) => !summary.includes(message))
+  if (otherNotes.length === 0) return null
+  return (
+    <ul class="verdict card list neutral" aria-label="Notes">
+      {otherNotes.map(({ kind, message, advice }) => (
+        <li key={message} class="problem neutral">
+          <Icon name={toneIcons.neutral} />
+          <div>
+            <strong>{kind === 'fewCopies' ? capitalized(message, nodes) : message}</strong>
+            <p class="muted">{withCommands(sentence(advice))}</p>
+          </div>
+        </li>
+      ))}
+    </ul>
   )
 }
 
