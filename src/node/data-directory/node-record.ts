@@ -141,7 +141,9 @@ export class NodeRecord {
 
   /** Returns up to where each shard's log of this generation is known to be on stable storage. */
   syncedEnds(generation: number): readonly LogPosition[] | undefined {
-    return this.cleanEnds(generation) ?? recordedEnds(this.#catalog, generation)
+    // Read this row also after a clean stop, so that its damage is reported like that of any other.
+    const recorded = recordedEnds(this.#catalog, generation)
+    return this.cleanEnds(generation) ?? recorded
   }
 
   metadata(): Metadata {
