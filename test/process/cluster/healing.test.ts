@@ -72,7 +72,8 @@ test('A killed node is announced, evicted, and rejoins when it starts again (nig
   await untilUnreplaced()
   assert.match(await textAt(db1, '/metrics'), /^sunwise_unreplaced_nodes 1$/m)
   assert.match(await run('cluster members'), /^db4 was evicted, and may return until /m)
-  assert.match(await run('cluster remove db4 --dry-run'), /^risk: .*bring back deleted values/)
+  // The cluster keeps its tombstones for a removed node too, so no deleted value can come back.
+  assert.equal(await run('cluster remove db4 --dry-run'), 'no risks found\n')
   assert.match(await backUp(), /db4 was evicted, .*"sunwise cluster remove db4"/)
 
   const { directory, flags } = founder('db4')

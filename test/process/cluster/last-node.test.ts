@@ -40,7 +40,9 @@ test('The last node of three serves degraded requests, and the others catch up w
     assert.equal(problemOf(await server.request('GET', path)).code, 'QUORUM_NOT_MET', path)
   await rejectsWith(client.put('refused', 'x', { w: 'quorum', timeoutMs: 3000 }), 'QUORUM_NOT_MET', 'none')
   const exported = await sunwise('export -', '', { SUNWISE_ENDPOINT: server.ready.http })
-  assert.deepEqual([exported.output, /QUORUM_NOT_MET/.test(exported.errors)], ['', true])
+  assert.match(exported.errors, /QUORUM_NOT_MET/)
+  // The output has no record, but only the line that `import` refuses.
+  assert.equal(JSON.parse(exported.output).problem.code, 'QUORUM_NOT_MET')
 
   const status: ClusterStatus = JSON.parse((await server.request('GET', '/v1/status')).body.toString())
   assert.deepEqual(
@@ -98,10 +100,13 @@ test('A site that is cut off stays ready and is not degraded, and an export name
   )
 
   const environment = { SUNWISE_ENDPOINT: west.server!.ready.http }
-  const refused = await sunwise('export -', '', environment)
+  // The strong bucket cannot be read here, so it may have keys, and the user must choose.
+  assert.match((await sunwise('export -', '', environment)).errors, /could not be read: strong.*--bucket default/)
+  const refused = await sunwise('export - --bucket default', '', environment)
   assert.notEqual(refused.code, 0)
   assert.match(refused.errors, /Cannot reach the site "east".*--one-site/)
-  assert.equal(JSON.parse((await sunwise('export - --one-site', '', environment)).output).key, west.name)
+  const exported = await sunwise('export - --bucket default --one-site', '', environment)
+  assert.equal(JSON.parse(exported.output).key, west.name)
 
   await cluster.kill(west)
   await cluster.start(west)
