@@ -63,6 +63,10 @@ test('Load: any node names the hot key, and the queue, disk or replica that make
   // Shorter than the time of a stalled disk, so nothing else reports it.
   await giveOrder(founders[2]!.orders, 0, 'slow 600000 150')
   const ofDb3 = { cause: 'replica', replica: 'db3', waitedFor: 'the disk of db3' } as const
+  // A third of these keys are led by db3, but only until it declares itself slow. So they go first.
+  let round = 0
+  const putStrong = () => db1.request('PUT', `/v1/kv/strong/${round++}`, 'my-value')
+  await untilSlow(db2, { ...ofDb3, bucket: 'strong' }, putStrong)
   await untilSlow(db2, { ...ofDb3, key: 'far', node: 'db1', operation: 'put', bytes: 8 }, () => put(db1, 'far'))
   await untilSlow(db2, { key: 'near', cause: 'disk', waitedFor: 'the disk of db3' }, () => put(db3, 'near'))
   const batch = JSON.stringify(['a', 'b'].map((key) => ({ op: 'put', key, value: 'my-value' })))
@@ -70,10 +74,6 @@ test('Load: any node names the hot key, and the queue, disk or replica that make
   await untilSlow(db2, { ...ofDb3, operation: 'batch' }, () =>
     db1.request('POST', '/v1/batch/default?w=all', batch, json),
   )
-  // A third of these keys are led by db3.
-  let round = 0
-  const putStrong = () => db1.request('PUT', `/v1/kv/strong/${round++}`, 'my-value')
-  await untilSlow(db2, { ...ofDb3, bucket: 'strong' }, putStrong)
   await untilSlow(db2, { key: 'piped', operation: 'get', cause: 'queue' }, async () => {
     const socket = connect(db1.ready.port, '127.0.0.1').resume()
     const line = '/v1/kv/default/piped'
