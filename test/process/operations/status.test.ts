@@ -40,7 +40,7 @@ test('The next status after a node pauses or dies names it, and so does a lost q
     /^Reads, .* fail for all keys in the bucket "strong"\. .* are degraded .* "default"\..* db1 cannot reach db2 and db3\./,
   )
   assert.ok(rowOf(lost).sinceMs <= sinceMs, 'The time of the failure does not advance')
-  await until('the log says so', () => /problem\.began: db1 cannot reach/.test(db1.process.stderr))
+  await until('the log says so', () => /problem\.began: (since \S+ UTC, )?db1 cannot reach/.test(db1.process.stderr))
 })
 
 test('With one node dead and one disk full, status and metrics say what clients see (nightly)', async (t) => {
