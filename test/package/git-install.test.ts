@@ -44,6 +44,8 @@ function environmentWith(node: string): NodeJS.ProcessEnv {
     npm_config_prefer_offline: 'true',
     npm_config_prefix: join(folder, 'global'),
     npm_config_allow_git: 'root',
+    // `npm run -s` passes its level on, which would hide the errors of an install.
+    npm_config_loglevel: 'notice',
   }
 }
 
