@@ -8,7 +8,7 @@ import { ControlClient } from '../../../src/node/data-directory/control-socket.t
 import { LoopDisks, lacksLoopDisks } from '../../support/loop-disks.ts'
 import { until, within } from '../../support/wait.ts'
 import { foundCluster } from '../found-cluster.ts'
-import { pathOf, ServerProcess } from '../server-process.ts'
+import { pathOf, problemOf, ServerProcess } from '../server-process.ts'
 
 const options = { skip: lacksLoopDisks() }
 const names = ['n1', 'n2', 'n3']
@@ -68,6 +68,10 @@ test('A single server continues after its file system was frozen (nightly)', opt
     await delay(ThreadLimits.workerHangMs + 2000)
   }
   assert.ok([204, 504].includes(await put))
+  // The server cannot tell how long a request has waited that it reads right after the thaw. It may
+  // refuse that one, but only once it has caught up.
+  const next = await server.request('PUT', pathOf('key'), 'after')
+  if (next.status !== 204) assert.match(problemOf(next).detail, /paused past the deadline and did not start/)
   assert.equal(await statusOf(server, 'PUT', pathOf('key')), 204)
   assert.doesNotMatch(server.stderr, /shard\.crashed/)
 })
