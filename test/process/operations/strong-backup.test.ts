@@ -1,5 +1,6 @@
 /** Backups of strong buckets while transactions run. */
 import assert from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
@@ -111,6 +112,9 @@ test('Under transfers and a change of the leader, each full backup with its incr
   const bank = held.use(connect({ endpoints, timeoutMs: 30_000 })).bucket('strong')
   await bank.batch(Array.from({ length: accounts }, (_, index) => ({ op: 'put', key: accountOf(index), value: 100 })))
   for (let writer = 0; writer < writers; writer++) await transfer(bank, writer, 0)
+  // The transfers may change every account. Without more data, a full backup would then be due.
+  const unchanged = held.use(connect({ endpoints, timeoutMs: 30_000 }))
+  for (let count = 0; count < 4; count++) await unchanged.put(`unchanged:${count}`, randomBytes(500_000))
   let transfers = 0
   await using load = new Load(writers, async (writer, count) => {
     await transfer(bank, writer, count).catch((error) => assert.ok(error instanceof SunwiseError && error.retryable))
