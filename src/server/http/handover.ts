@@ -209,6 +209,8 @@ export class Handover extends Duplex {
     this.bodyBytesLeft = transferEncoding === undefined ? Number(contentLength) : 0
     response.once('finish', () => {
       request.releaseResponse()
+      // The client's next request may arrive before the connection advances.
+      if (!this.needsInput) this.#connection.forgetPause()
       // Node must finish this response before it gets the next request. The delay also allows only
       // one such request per iteration, or a pipeline of them would keep other connections waiting.
       setImmediate(() => {

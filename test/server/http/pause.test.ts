@@ -1,5 +1,6 @@
 /** Requests that waited in sockets during a pause. Writes of clients that left are not started. */
 import assert from 'node:assert/strict'
+import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import type { Socket } from 'node:net'
 import { test } from 'node:test'
 import type { EpochMs, MonotonicMs } from '../../../src/base/ids.ts'
@@ -134,6 +135,23 @@ testEveryPath(
     assert.equal(harness.router.writes, 0)
   },
 )
+
+test('HttpServer: a write that follows the first response after a pause is applied', async (t) => {
+  const { harness, pause } = await startPausable((options) => Harness.start(options))
+  await using _ = harness
+  const client = new Client(harness)
+  const health = 'GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n'
+  await client.asks(health, 200)
+  // A client in another process can answer this early.
+  const writeAtOnce = () => client.socket.write(put('fresh'))
+  subscribe('http.server.response.finish', writeAtOnce)
+  t.after(() => unsubscribe('http.server.response.finish', writeAtOnce))
+  client.socket.write(health)
+  pause(Limits.timeoutMsDefault)
+  await until('both get responses', () => statusesOf(client.text).length === 2)
+  assert.deepEqual(statusesOf(client.text), [200, 204])
+  client.socket.destroy()
+})
 
 test('HttpServer: after a pause, the end of a connection behind many large writes is noticed before they start', async () => {
   const { harness, pause } = await startPausable((options) => Harness.start(options))
