@@ -16,6 +16,8 @@ export class DiskLimit {
   capacityBytes = Number.POSITIVE_INFINITY
   /** The free bytes that the node has last seen. */
   freeBytes = Number.POSITIVE_INFINITY
+  /** The size of the data that the node has last seen. */
+  dataBytes = 0
   /** Whether the node has ever refused writes because of this limit. */
   wasFull = false
   /** Whether other files also take the space that the node frees, so that it has no more than `leave` has left. */
@@ -29,11 +31,6 @@ export class DiskLimit {
     this.#space.disableReserve()
     this.#space.compactionBytes = 0
     this.#slackBytesMax = slackBytesMax
-  }
-
-  /** The size of the data that the node has last seen. */
-  get dataBytes(): number {
-    return this.#space.compactionBytes
   }
 
   get report(): SpareSpace['disk'] {
@@ -69,6 +66,8 @@ export class DiskLimit {
   publish(control: SharedArrayBuffer, nowMs: number): void {
     const space = this.#space
     space.compactionBytes = compactionBytesOf([new Int32Array(control)])
+    // A shard reports no data while it restarts. Other files must not take the headroom for that data meanwhile.
+    if (space.compactionBytes > 0) this.dataBytes = space.compactionBytes
     if (!this.#isMonitored) return
     if (this.isRefilled && this.#leftCapacityBytes < this.capacityBytes) this.resize(this.#leftCapacityBytes)
     const freeBytes = Math.max(0, this.capacityBytes - this.#disk.usedBytes)
