@@ -288,12 +288,14 @@ class PoweredCluster {
 }
 
 const marks: Record<FileSystem, string> = { ext4: 'slow', xfs: 'nightly' }
+const rounds = cases(4)
 
 for (const [fileSystem, mark] of Object.entries(marks)) {
   test(`A cluster on ${fileSystem} loses no acknowledged write and no backup when all nodes lose power (${mark})`, {
     skip: lacksLoopDisks(),
+    // A round restarts the cluster up to six times, so all rounds can exceed the runner's limit for one test.
+    timeout: rounds * 300_000,
   }, async (t) => {
-    const rounds = cases(4)
     const joiners = ['n4', 'n5'].slice(0, cases(2))
     await using held = new AsyncDisposableStack()
     const disks = held.use(await LoopDisks.create(fileSystem as FileSystem, [...founders, ...joiners, 'backups']))
