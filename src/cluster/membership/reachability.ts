@@ -146,8 +146,11 @@ export class Reachability {
   isOverdue(nodeId: string): boolean {
     const lateMs = this.#awakeMs - (this.#peers.get(nodeId)?.expectedMs ?? this.#awakeMs) - slowMs - pongMs
     if (lateMs < 0 || (lateMs < linkMs && this.#options.isFar(nodeId))) return false
-    const responding = [...this.#peers.values()].filter(({ isSilent }) => !isSilent)
-    return responding.length === 0 || responding.some((peer) => lateMs >= this.#recentWaitMs(peer))
+    // Each waiting request asks at each tick, so this builds no array.
+    let leastWaitMs: number | undefined
+    for (const peer of this.#peers.values())
+      if (!peer.isSilent) leastWaitMs = Math.min(leastWaitMs ?? Number.POSITIVE_INFINITY, this.#recentWaitMs(peer))
+    return lateMs >= (leastWaitMs ?? 0)
   }
 
   /** The members for which `isOverdue` holds, and that are not silent yet. */

@@ -108,7 +108,10 @@ export class DotsPublisher {
 
   #include(dots: Vector): void {
     const actors = this.#source.actors()
-    for (const { actor, counter } of dots)
+    // `for…of` allocates here, and a tick may publish every partition.
+    for (let at = 0; at < dots.length; at++) {
+      const { actor, counter } = dots[at]!
       this.#bounds.include(actors.lowOf(actor) | 0, actors.highOf(actor) | 0, counter)
+    }
   }
 }
