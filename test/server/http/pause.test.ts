@@ -153,6 +153,21 @@ test('HttpServer: a write that follows the first response after a pause is appli
   client.socket.destroy()
 })
 
+test('HttpServer: after a pause, a write behind the unread body of an answered request counts as old', async () => {
+  const { harness, pause } = await startPausable((options) => Harness.start(options))
+  await using _ = harness
+  const client = new Client(harness)
+  await client.asks('GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n', 200)
+  client.socket.write('GET /healthz HTTP/1.1\r\nHost: localhost\r\nContent-Length: 4\r\n\r\nbo')
+  pause(Limits.timeoutMsDefault)
+  await until('the first gets a response', () => statusesOf(client.text).length === 1)
+  client.socket.write(`dy${put('old')}`)
+  await until('the write gets a response', () => statusesOf(client.text).length === 2 || client.isClosed)
+  assert.equal(statusesOf(client.text)[1], 504)
+  assert.equal(harness.router.writes, 0)
+  client.socket.destroy()
+})
+
 test('HttpServer: after a pause, the end of a connection behind many large writes is noticed before they start', async () => {
   const { harness, pause } = await startPausable((options) => Harness.start(options))
   await using _ = harness
