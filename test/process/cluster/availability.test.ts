@@ -25,6 +25,15 @@ type Operation = {
   readonly isRight: (body: string) => boolean
 }
 
+/** A slow page ends early with a cursor. Returns the bodies of all pages, and the status of the last. */
+async function listFrom(server: ServerProcess, position: string): Promise<HttpResponse> {
+  const page = await server.request('GET', `/v1/kv/default${query}${position}`)
+  const { cursor } = JSON.parse(page.body.toString())
+  if (cursor === undefined) return page
+  const rest = await listFrom(server, `&cursor=${cursor}`)
+  return { ...rest, body: Buffer.concat([page.body, rest.body]) }
+}
+
 const operations: Record<string, Operation> = {
   get: { send: (server, key) => server.request('GET', pathOf(key) + query), isRight: (body) => body === 'value' },
   batch: {
@@ -37,7 +46,7 @@ const operations: Record<string, Operation> = {
   put: { send: (server, key) => server.request('PUT', pathOf(`new-${key}`) + query, 'value'), isRight: () => true },
   delete: { send: (server, key) => server.request('DELETE', pathOf(`new-${key}`) + query), isRight: () => true },
   list: {
-    send: (server) => server.request('GET', `/v1/kv/default${query}`),
+    send: (server) => listFrom(server, ''),
     isRight: (body) => keys.every((key) => body.includes(`"${key}"`)),
   },
 }
