@@ -26,11 +26,12 @@ type Operation = {
 }
 
 /** A slow page ends early with a cursor. Returns the bodies of all pages, and the status of the last. */
-async function listFrom(server: ServerProcess, position: string): Promise<HttpResponse> {
+async function listFrom(server: ServerProcess, position = '', pagesLeft = 5): Promise<HttpResponse> {
+  assert.ok(pagesLeft > 0, 'The list does not end')
   const page = await server.request('GET', `/v1/kv/default${query}${position}`)
   const { cursor } = JSON.parse(page.body.toString())
   if (cursor === undefined) return page
-  const rest = await listFrom(server, `&cursor=${cursor}`)
+  const rest = await listFrom(server, `&cursor=${cursor}`, pagesLeft - 1)
   return { ...rest, body: Buffer.concat([page.body, rest.body]) }
 }
 
@@ -46,7 +47,7 @@ const operations: Record<string, Operation> = {
   put: { send: (server, key) => server.request('PUT', pathOf(`new-${key}`) + query, 'value'), isRight: () => true },
   delete: { send: (server, key) => server.request('DELETE', pathOf(`new-${key}`) + query), isRight: () => true },
   list: {
-    send: (server) => listFrom(server, ''),
+    send: (server) => listFrom(server),
     isRight: (body) => keys.every((key) => body.includes(`"${key}"`)),
   },
 }
