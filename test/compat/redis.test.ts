@@ -31,22 +31,31 @@ async function loadLua(port: number): Promise<void> {
   await until('a script has run', async () => (await client.call('EVAL', 'return 1', 0)) === 1)
 }
 
-/** Runs all checks at once. Calls `fail` when each has reached its `failure()`, or has ended. */
+/**
+ * Runs each check up to its `failure()`, calls `fail`, and lets all go on at once. They start in
+ * turn, because cold nodes on a slow machine cannot serve all first writes within a script's deadline.
+ */
 async function runPackages(t: TestContext, port: number, ports: readonly number[], fail: () => Promise<unknown>) {
   const failed = Promise.withResolvers<void>()
-  const runs = Object.entries(packageChecks).map(([name, check]) => {
+  const runs: Promise<void>[] = []
+  for (const [name, check] of Object.entries(packageChecks)) {
     const reached = Promise.withResolvers<void>()
     const failure = (): Promise<void> => {
       reached.resolve()
       return failed.promise
     }
-    const ended = t.test(name, (t) => within(name, check({ t, port, ports, failure })))
-    return { ended, waits: Promise.race([reached.promise, ended]) }
-  })
-  await Promise.all(runs.map(({ waits }) => waits))
+    const ended = t.test(name, async (t) => {
+      const run = check({ t, port, ports, failure })
+      await within(`${name} reaches the failure`, Promise.race([reached.promise, run]))
+      await Promise.race([failed.promise, run])
+      await within(`${name} goes on`, run)
+    })
+    runs.push(ended)
+    await Promise.race([reached.promise, ended])
+  }
   await fail()
   failed.resolve()
-  await Promise.all(runs.map(({ ended }) => ended))
+  await Promise.all(runs)
 }
 
 async function outputOf(...command: string[]): Promise<string> {
