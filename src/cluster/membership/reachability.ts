@@ -36,10 +36,12 @@ export type ReachabilityOptions = {
 export const silenceMs = 1500
 /** Longest time that this node waits for the first response of a member. */
 const firstResponseMs = 10_000
-/** Time after which a member that owes a response is pinged, and between the pings that follow. */
+/** Time without an expected response after which a member is overdue. */
+const overdueMs = 400
+/** Time after which a member that owes a response is pinged. It is short, so that the pong has time to cross a slow link. */
+const patienceMs = 50
+/** Time after which a response is slow, and between two pings to a member. */
 const slowMs = 250
-/** Time in which a healthy member responds to a ping. */
-const pongMs = 150
 /** Further time that a member in another site gets. It covers a round trip between continents. */
 const linkMs = 400
 /** Time for which a slow response is remembered. On a slow link, each idle ping is slow again and renews the memory. */
@@ -144,7 +146,7 @@ export class Reachability {
    * this node, so each member gets that much more time.
    */
   isOverdue(nodeId: string): boolean {
-    const lateMs = this.#awakeMs - (this.#peers.get(nodeId)?.expectedMs ?? this.#awakeMs) - slowMs - pongMs
+    const lateMs = this.#awakeMs - (this.#peers.get(nodeId)?.expectedMs ?? this.#awakeMs) - overdueMs
     if (lateMs < 0 || (lateMs < linkMs && this.#options.isFar(nodeId))) return false
     // Each waiting request asks at each tick, so this builds no array.
     let leastWaitMs: number | undefined
@@ -229,7 +231,7 @@ export class Reachability {
 
   #pingDueMs({ isSilent, respondedMs, expectedMs, pingedMs }: Peer, gossiped: MemberState): number {
     if (isSilent) return pingedMs + slowMs
-    if (expectedMs <= this.#awakeMs) return Math.max(expectedMs, pingedMs) + slowMs
+    if (expectedMs <= this.#awakeMs) return Math.max(expectedMs + patienceMs, pingedMs + slowMs)
     return Math.max(respondedMs, pingedMs) + (gossiped === 'alive' ? idleIntervalMs(this.#peers.size) : idleMs)
   }
 }

@@ -58,7 +58,8 @@ export class SlowPhases {
   readonly #waiting: (() => void)[] = []
   #operationsLeft = 0
   #burstAtMs = 0
-  readonly #ends: (() => void)[] = []
+  /** For each slow node, the function that lets it recover. */
+  readonly #ends = new Map<SimNode, () => void>()
   /** The delay of the slowest node, or 0 while none is slow. */
   slowByMs = 0
 
@@ -85,6 +86,10 @@ export class SlowPhases {
     this.#beginBurst(Infinity)
   }
 
+  isSlow(node: SimNode): boolean {
+    return this.#ends.has(node)
+  }
+
   /** Runs the next operation of a client, now or in a later burst. */
   admit(operation: () => void): void {
     if (this.#operationsLeft < 1) this.#waiting.push(operation)
@@ -102,7 +107,8 @@ export class SlowPhases {
 
   #recover(): void {
     this.slowByMs = 0
-    for (const end of this.#ends.splice(0)) end()
+    for (const end of this.#ends.values()) end()
+    this.#ends.clear()
   }
 
   *#phases(): Steps {
@@ -115,7 +121,7 @@ export class SlowPhases {
         sim.faultCounts.slowNode = (sim.faultCounts.slowNode ?? 0) + 1
         const cause = random.pick(slowCauses)
         const byMs = random.pick(delaysMs)
-        this.#ends.push(slowDown(sim, each, cause, byMs))
+        this.#ends.set(each, slowDown(sim, each, cause, byMs))
         this.slowByMs = Math.max(this.slowByMs, byMs)
       }
       yield* this.#until(() => node.declared !== undefined, waitMsMax.declaration)

@@ -108,3 +108,16 @@ test('Latency limits: beside a slow replica, a failover takes at most a second a
     }
   }
 })
+
+test('Latency limits: a leader that responds to pings stays, although two replicas have slow links (slow)', () => {
+  for (const byMs of [150, 200, 250]) {
+    const { sim, leader, second, third } = simCluster(`slow links ${byMs}`)
+    const termNow = () => leader.node.promisedTerms.of(partitionOf(key))
+    const term = termNow()
+    for (const node of [second, third]) slowDown(sim, node, 'network', byMs)
+    // Each transaction takes so long that only a pong can keep the leader from being overdue.
+    for (let round = 0; round < 2; round++) assert.ok(timeWrite(sim, third, '{key}a', '{key}b') > 400)
+    assert.equal(termNow(), term, `round trips of ${byMs} ms`)
+    sim.dispose()
+  }
+})

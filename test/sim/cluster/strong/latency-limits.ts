@@ -28,11 +28,11 @@ const slowWaits = {
   /** Only a slow leader delays it, until that has noticed it: by seven syncs. */
   usual: 7,
   /**
-   * Beside a failed replica, every round needs the slow one. A request may wait for its own read and
-   * its way to the leader (2), for a new term that completes a transaction (5), for a transaction and
-   * a write before it in the queue (4 and 2), and for its own rounds (3).
+   * Beside a replica that has failed or is slow too, every round needs a slow one. A request may wait
+   * for its own read and its way to the leader (2), for a new term that completes a transaction (5),
+   * for a transaction and a write before it in the queue (4 and 2), and for its own rounds (3).
    */
-  besideFailure: 16,
+  inEveryRound: 16,
 }
 const pollMs = 20
 
@@ -52,7 +52,8 @@ export class LatencyLimits {
     const sim = this.#sim
     const replicas = sim.replicasOf(key)
     const faulty = sim.options.faults.includes('oneNode') ? replicas.find((node) => !sim.mustServe(node)) : undefined
-    const waits = faulty === undefined ? slowWaits.usual : slowWaits.besideFailure
+    const near = replicas.filter(({ name }) => sim.sites.of(name) === sim.sites.of(at.name))
+    let waits = faulty === undefined ? slowWaits.usual : slowWaits.inEveryRound
     const reaches = ({ name }: SimNode): boolean =>
       !sim.network.isCut(name, faulty!.name) && !sim.network.isCut(faulty!.name, name)
     let slowByMs = 0
@@ -62,6 +63,8 @@ export class LatencyLimits {
     const poll = (): void => {
       if (isOver || !at.isUp) return
       slowByMs = Math.max(slowByMs, sim.faults?.slowPhases?.slowByMs ?? 0)
+      const slow = near.filter((node) => sim.faults?.slowPhases?.isSlow(node))
+      if (2 * slow.length > near.length) waits = slowWaits.inEveryRound
       const { term, streak, writtenAtMs = sim.events.nowMs } = this.#changeAt(at, partitionOf(key), isWrite)
       const endMs = writtenAtMs + Math.min(graceMs.max, graceMs.first * 2 ** (streak - 1))
       if (streak > 0 && sim.events.nowMs < endMs && replicas[positionOf(term)] === faulty) inGraceMs += pollMs
