@@ -38,9 +38,9 @@ export const silenceMs = 1500
 const firstResponseMs = 10_000
 /** Time without an expected response after which a member is overdue. */
 const overdueMs = 400
-/** Time after which a member that owes a response is pinged. It is short, so that the pong has time to cross a slow link. */
+/** Time after which a member that owes a response is pinged. The rest of `overdueMs` is for the round trip. */
 const patienceMs = 50
-/** Time after which a response is slow, and between two pings to a member. */
+/** Time after which a response is slow, and the minimum interval between pings to a member. */
 const slowMs = 250
 /** Further time that a member in another site gets. It covers a round trip between continents. */
 const linkMs = 400

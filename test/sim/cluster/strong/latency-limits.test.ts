@@ -115,7 +115,7 @@ test('Latency limits: a leader that responds to pings stays, although two replic
     const termNow = () => leader.node.promisedTerms.of(partitionOf(key))
     const term = termNow()
     for (const node of [second, third]) slowDown(sim, node, 'network', byMs)
-    // Each transaction takes so long that only a pong can keep the leader from being overdue.
+    // Each transaction takes over 400 ms, so the leader would be overdue without pings.
     for (let round = 0; round < 2; round++) assert.ok(timeWrite(sim, third, '{key}a', '{key}b') > 400)
     assert.equal(termNow(), term, `round trips of ${byMs} ms`)
     sim.dispose()
