@@ -5,9 +5,10 @@ import { positionOf } from '../../../../src/buckets/strong/term.ts'
 import { slowCauses } from '../../../../src/cluster/membership/member-state.ts'
 import { toBytes } from '../../../support/bytes.ts'
 import { partitionOf } from '../checkers/observer.ts'
-import type { ClusterSim } from '../cluster-sim.ts'
+import { ClusterSim } from '../cluster-sim.ts'
 import { slowDown } from '../faults/slow-nodes.ts'
 import { tapData } from '../message-tap.ts'
+import { profileOf } from '../profile.ts'
 import type { SimNode } from '../sim-node.ts'
 import { LatencyLimits } from './latency-limits.ts'
 import { isolate, key, simCluster, transact } from './strong-cluster.ts'
@@ -120,4 +121,13 @@ test('Latency limits: a leader that responds to pings stays, although two replic
     assert.equal(termNow(), term, `round trips of ${byMs} ms`)
     sim.dispose()
   }
+})
+
+test('Latency limits: with two slow replicas, a request takes at most a second and 16 of their delays (slow)', () => {
+  // This seed slows the links of the leader and of another replica.
+  const sim = new ClusterSim(profileOf('sites-994664', 100))
+  const { violations, faults } = sim.run()
+  assert.deepEqual(violations, [])
+  assert.ok(faults['slowNode']! >= 2)
+  sim.dispose()
 })
