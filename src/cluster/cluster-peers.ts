@@ -11,7 +11,7 @@ import { uint } from '../base/shape.ts'
 import type { ClusterVersion } from '../cluster/cluster-version.ts'
 import { MemberEvents } from '../cluster/member-events.ts'
 import { Membership, type MembershipParameters } from '../cluster/membership/membership.ts'
-import { Reachability } from '../cluster/membership/reachability.ts'
+import { idleMs, Reachability } from '../cluster/membership/reachability.ts'
 import { SlowNodes } from '../cluster/membership/slow-nodes.ts'
 import type { HostSpeed } from '../cluster/membership/slowness-detector.ts'
 import { speedCodec } from '../cluster/membership/speed-messages.ts'
@@ -81,8 +81,8 @@ export class ClusterPeers {
   readonly events: MemberEvents
   /** How long this thread had been paused in total, as of the latest tick. */
   #pausedMs: number
-  /** When each member got its latest ping. */
-  readonly #pingedMs = new Map<string, number>()
+  /** Each member's latest ping. A pong does not name its ping, so only the last one that is due is timed. */
+  readonly #pings = new Map<string, { readonly sentMs: number; pongsDue: number }>()
 
   /** @throws CATALOG_CORRUPT, DISK_FAILED */
   constructor(options: ClusterPeersOptions) {
@@ -117,7 +117,9 @@ export class ClusterPeers {
       membership: this.membership,
       pauses,
       ping: (to) => {
-        this.#pingedMs.set(to, clock.monotonicMs())
+        const [sentMs, last] = [clock.monotonicMs(), this.#pings.get(to)]
+        // After a break between pings, the pongs that are still due were lost.
+        this.#pings.set(to, { sentMs, pongsDue: last && sentMs - last.sentMs < idleMs ? last.pongsDue + 1 : 1 })
         network.send(to, Channel.ping, noBytes)
       },
       isFar: this.#isFar,
@@ -177,8 +179,9 @@ export class ClusterPeers {
     },
     [Channel.pong]: (from) => {
       this.reachability.responded(from.nodeId)
-      const pingedMs = this.#pingedMs.get(from.nodeId)
-      if (pingedMs !== undefined) this.#recordRoundTrip(from.nodeId, this.#options.clock.monotonicMs() - pingedMs)
+      const ping = this.#pings.get(from.nodeId)
+      if (ping !== undefined && --ping.pongsDue === 0)
+        this.#recordRoundTrip(from.nodeId, this.#options.clock.monotonicMs() - ping.sentMs)
       return true
     },
     [Channel.speed]: ({ nodeId }, bytes) => {
@@ -236,7 +239,7 @@ export class ClusterPeers {
     this.reachability.adopt([...this.network.members.keys()])
     this.events.adopt(members)
     this.stragglers.retain((nodeId) => this.network.members.has(nodeId))
-    this.#pingedMs.clear()
+    this.#pings.clear()
     this.clockSync.adopt([...this.network.members.keys()])
     this.rollback.adopt(this.others)
   }

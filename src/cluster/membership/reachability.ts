@@ -47,7 +47,7 @@ const linkMs = 400
 /** Time for which a slow response is remembered. On a slow link, each idle ping is slow again and renews the memory. */
 const slowMemoryMs = 3000
 /** Time without a response after which an idle member is pinged. */
-const idleMs = 1000
+export const idleMs = 1000
 /** Maximum number of idle members that are pinged per `idleMs`. Larger clusters take longer. */
 const idlePingsMax = 8
 

@@ -181,3 +181,16 @@ for (const [obstacle, begin] of Object.entries(obstacles)) {
     assert.ok(cluster.moves <= 3, `The leaders were ${cluster.appliers.get(cluster.key)}`)
   })
 }
+
+test('Slow nodes: a node notices slow links, although its next ping leaves before the pong arrives (slow)', (t) => {
+  for (const byMs of [300, 330, 520]) {
+    using cluster = new LoadedCluster('strong')
+    const [slow] = cluster.replicas
+    slowDown(cluster.sim, slow, 'network', byMs)
+    const { mock } = t.mock.method(slow.node.peers.slowNodes.detector, 'recordRoundTrip')
+    cluster.run(3000)
+    const shortestMs = Math.min(...mock.calls.map((call) => call.arguments[0]))
+    assert.ok(shortestMs >= byMs, `A round trip of ${byMs} ms was timed as ${shortestMs} ms`)
+    assert.equal(slow.declared, 'network', `round trips of ${byMs} ms`)
+  }
+})
