@@ -18,7 +18,9 @@ import type { SlowCause, Slowness } from './member-state.ts'
 import type { SpeedMessage, SpeedSample } from './speed-messages.ts'
 
 /** The figures that only the host of a node can measure. */
-export type HostSpeed = Omit<SpeedSample, 'roundTripMs'>
+export type HostSpeed = Omit<OwnSample, 'roundTripMs'>
+/** The peers do not need `shortestSyncMs`. */
+type OwnSample = SpeedSample & { readonly shortestSyncMs?: number | undefined }
 
 export type SlownessDetectorOptions = {
   /** Returns the figures since the previous call. */
@@ -47,7 +49,7 @@ const peersAsked = { min: 2, max: 4 }
 const steady = { share: 0.25, marginMs: 1 }
 const figureOf = { cpu: 'lateMs', network: 'roundTripMs', disk: 'syncMs' } as const
 
-const unmeasured: SpeedSample = { lateMs: 0, cpuShare: 0, roundTripMs: undefined, syncMs: undefined }
+const unmeasured: OwnSample = { lateMs: 0, cpuShare: 0, roundTripMs: undefined, syncMs: undefined }
 
 export class SlownessDetector {
   readonly #options: SlownessDetectorOptions
@@ -140,17 +142,18 @@ export class SlownessDetector {
 }
 
 /** Returns what is much slower in `own` than in most of the `peers`, if anything. */
-export function slowCauseOf(own: SpeedSample, peers: readonly SpeedSample[]): SlowCause | undefined {
+export function slowCauseOf(own: OwnSample, peers: readonly SpeedSample[]): SlowCause | undefined {
   const medianOf = (figure: keyof SpeedSample): number => medianAt(peers, figure)
-  const isTooLong = (figure: keyof SpeedSample, noiseMs = 0): boolean =>
-    (own[figure] ?? 0) > tolerated.timesPeers * (medianOf(figure) + noiseMs) + tolerated.marginMs
+  const isTooLong = (figure: keyof SpeedSample, noiseMs = 0, ownMs = own[figure]): boolean =>
+    (ownMs ?? 0) > tolerated.timesPeers * (medianOf(figure) + noiseMs) + tolerated.marginMs
   const isBusy = own.cpuShare > busy.timesPeers * medianOf('cpuShare') + busy.marginShare
   // A thread that runs late also sees late that a response has arrived, or a sync has ended.
   if (isTooLong('lateMs')) return isBusy ? undefined : 'cpu'
   // If all threads run late, it is a matter of luck which node sees a short round trip or sync.
   const noiseMs = medianOf('lateMs')
   if (isTooLong('roundTripMs', noiseMs)) return isBusy ? undefined : 'network'
-  return isTooLong('syncMs', noiseMs) ? 'disk' : undefined
+  // Work delays some syncs of a busy node, whereas a slow disk delays all.
+  return isTooLong('syncMs', noiseMs, isBusy ? own.shortestSyncMs : own.syncMs) ? 'disk' : undefined
 }
 
 /** Of two peers, the slower one counts. So two nodes of three are never both slow. */

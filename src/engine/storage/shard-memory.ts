@@ -56,7 +56,7 @@ export const ControlWord = {
    * thread runs, -1 if the system has no such file.
    */
   runDelayFile: 34,
-  /** Five words in which the shard thread shows how long its disk calls take (disk-timer.ts). */
+  /** Six words in which the shard thread shows how long its disk calls take (disk-timer.ts). */
   diskTimer: 40,
   /** Sizes of the live records in memory, of the tables, and of all writes to the log: u32. */
   liveKiB: 64,

@@ -15,11 +15,12 @@ const Word = {
   blockingCalls: 1,
   /** The low bits of the monotonic time at which the latest blocking call began. */
   blockedAtMs: 2,
-  /** The syncs of the log since the last `takeSyncMs`, and their total time in microseconds. */
+  /** The syncs of the log since the last `takeSyncTimes`, their total time in microseconds, and the shortest or 0. */
   syncs: 3,
   syncUs: 4,
+  shortestSyncUs: 5,
 } as const
-const wordCount = 5
+const wordCount = 6
 const tickMs = 50
 
 /**
@@ -51,12 +52,15 @@ export function hadSlowCall(before: Int32Array, now: Int32Array): boolean {
   return isBlockedOnDisk(now) && now[Word.blockingCalls] === before[Word.blockingCalls]
 }
 
-/** Returns the mean time of the syncs of these timers since the previous call. Undefined if none has ended. */
-export function takeSyncMs(timers: readonly Int32Array[]): number | undefined {
-  const take = (word: number): number =>
-    timers.reduce((sum, words) => sum + (Atomics.exchange(words, word, 0) >>> 0), 0)
-  const syncs = take(Word.syncs)
-  return syncs === 0 ? undefined : take(Word.syncUs) / syncs / 1000
+/** Returns the mean and the shortest time of the syncs of these timers since the previous call, if any has ended. */
+export function takeSyncTimes(timers: readonly Int32Array[]): Record<'syncMs' | 'shortestSyncMs', number | undefined> {
+  const take = (word: number): number[] => timers.map((words) => Atomics.exchange(words, word, 0) >>> 0)
+  const total = (word: number): number => take(word).reduce((sum, value) => sum + value, 0)
+  const syncs = total(Word.syncs)
+  if (syncs === 0) return { syncMs: undefined, shortestSyncMs: undefined }
+  const meanUs = total(Word.syncUs) / syncs
+  const shortestUs = Math.min(meanUs, ...take(Word.shortestSyncUs).filter((timeUs) => timeUs > 0))
+  return { syncMs: meanUs / 1000, shortestSyncMs: shortestUs / 1000 }
 }
 
 export class DiskTimer {
@@ -72,7 +76,10 @@ export class DiskTimer {
   }
 
   recordSync(durationMs: number): void {
-    Atomics.add(this.words, Word.syncUs, 1000 * durationMs)
+    const timeUs = Math.ceil(1000 * durationMs)
+    const shortestUs = Atomics.load(this.words, Word.shortestSyncUs)
+    if (shortestUs === 0 || timeUs < shortestUs) Atomics.store(this.words, Word.shortestSyncUs, timeUs)
+    Atomics.add(this.words, Word.syncUs, timeUs)
     Atomics.add(this.words, Word.syncs, 1)
   }
 

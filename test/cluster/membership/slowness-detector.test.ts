@@ -5,7 +5,10 @@ import type { SpeedSample } from '../../../src/cluster/membership/speed-messages
 
 const healthy: SpeedSample = { lateMs: 1, cpuShare: 0.2, roundTripMs: 0.5, syncMs: 2 }
 
-function causeOf(own: Partial<SpeedSample>, peers: Partial<SpeedSample>[] = [{}, {}]): string | undefined {
+function causeOf(
+  own: Partial<Parameters<typeof slowCauseOf>[0]>,
+  peers: Partial<SpeedSample>[] = [{}, {}],
+): string | undefined {
   return slowCauseOf(
     { ...healthy, ...own },
     peers.map((peer) => ({ ...healthy, ...peer })),
@@ -24,6 +27,12 @@ test('slowCauseOf: a node is not slow if half of its peers are alike or unknown,
   assert.equal(causeOf({ syncMs: 50 }, [{}, {}, {}, { syncMs: 40 }]), 'disk')
   assert.equal(causeOf({ syncMs: 50 }, [{}, { syncMs: undefined }]), undefined)
   assert.equal(causeOf({ lateMs: 25, syncMs: 30, cpuShare: 0.9 }), undefined)
+})
+
+test('slowCauseOf: a busy node blames its disk only if all of its syncs are slow', () => {
+  assert.equal(causeOf({ cpuShare: 0.9, syncMs: 50, shortestSyncMs: 2 }), undefined)
+  assert.equal(causeOf({ cpuShare: 0.9, syncMs: 50, shortestSyncMs: 40 }), 'disk')
+  assert.equal(causeOf({ syncMs: 50, shortestSyncMs: 2 }), 'disk')
 })
 
 /**

@@ -13,7 +13,7 @@ import {
   hadSlowCall,
   isBlockedOnDisk,
   markBlockingCall,
-  takeSyncMs,
+  takeSyncTimes,
 } from '../../../src/os/disk/disk-timer.ts'
 import { performance as realTime } from '../../../src/os/real-time.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
@@ -138,8 +138,19 @@ test('A large sync counts by its time per 512 KiB, so that large values make no 
     const synced = new Promise((resolve) => file.sync(resolve))
     nowMs += 40
     await synced
-    measured.push(takeSyncMs([disk.timer.words]))
+    measured.push(takeSyncTimes([disk.timer.words]).syncMs)
   }
   file.close()
   assert.deepEqual(measured, [40, 40, 5])
+})
+
+test('takeSyncTimes: returns the mean and the shortest sync of all timers, and begins anew', () => {
+  const [a, b, idle] = [new DiskTimer(), new DiskTimer(), new DiskTimer()]
+  const take = () => takeSyncTimes([a.words, b.words, idle.words])
+  for (const durationMs of [30, 2, 40]) a.recordSync(durationMs)
+  b.recordSync(8)
+  assert.deepEqual(take(), { syncMs: 20, shortestSyncMs: 2 })
+  assert.deepEqual(take(), { syncMs: undefined, shortestSyncMs: undefined })
+  a.recordSync(50)
+  assert.deepEqual(take(), { syncMs: 50, shortestSyncMs: 50 })
 })

@@ -192,7 +192,7 @@ export class SimShardHost {
 
   /** Lets the syncs of a shard take their time, once it has recovered. */
   #delaySyncs(run: Run, shard: Shard): void {
-    const { disk, speed, options } = this.#node
+    const { disk, speed } = this.#node
     const isRunning = (): boolean => this.#threads.run() === run && run.thread.shard === shard
     const afterSync = speed.newSyncQueue((action) =>
       this.#node.actOnLifecycle(() => {
@@ -201,7 +201,7 @@ export class SimShardHost {
     )
     disk.delaySync = (finish) => {
       if (!isRunning()) return finish()
-      const beganMs = options.events.nowMs
+      const beganMs = speed.syncBeginsMs
       afterSync(() => {
         speed.recordSync(beganMs)
         finish()

@@ -37,6 +37,11 @@ export class MachineSpeed {
     this.#blockingMs += this.messageMs
   }
 
+  /** When a sync that is asked for now begins: after the work for the messages that led to it. */
+  get syncBeginsMs(): number {
+    return this.#events.nowMs + this.#blockingMs
+  }
+
   /** Returns for how long the messages since the previous call block the node. */
   takeBlockingMs(): number {
     const blockingMs = this.#blockingMs
@@ -50,7 +55,8 @@ export class MachineSpeed {
     const { beganMs, cpuMs, latesMs, syncsMs } = this.#sample
     this.#sample = this.#newSample(nowMs)
     const cpuShare = Math.min(1, cpuMs / Math.max(1, nowMs - beganMs))
-    return { lateMs: meanOf(latesMs) ?? 0, cpuShare, syncMs: meanOf(syncsMs) }
+    const shortestSyncMs = syncsMs.length === 0 ? undefined : Math.min(...syncsMs)
+    return { lateMs: meanOf(latesMs) ?? 0, cpuShare, syncMs: meanOf(syncsMs), shortestSyncMs }
   }
 
   /**
@@ -62,7 +68,7 @@ export class MachineSpeed {
     return (finish) => {
       if (this.syncMs === 0 && waiting.length === 0) return finish()
       waiting.push(finish)
-      this.#events.after(this.syncMs, () => onThread(() => waiting.shift()!()))
+      this.#events.after(this.#blockingMs + this.syncMs, () => onThread(() => waiting.shift()!()))
     }
   }
 

@@ -88,15 +88,7 @@ for (const [kind, role] of [
       })
       const lateMs = latesMs.reduce((sum, ms) => sum + ms) / latesMs.length
       assert.ok(lateMs > 12, `The load must make the node late enough to seem slow, but it is ${lateMs} ms late`)
-      assert.deepEqual([cluster.appliers.get(key), hot.declarations], [[hot.name], {}])
-      // A busy thread sees late that a sync has ended. So beside many idle peers, another replica
-      // may take its disk for slow.
-      const causes = sim.nodes.flatMap(({ declarations }) => Object.keys(declarations))
-      const tolerated = nodes === 50 ? ['disk', 'recovered'] : []
-      assert.deepEqual(
-        causes.filter((cause) => !tolerated.includes(cause)),
-        [],
-      )
+      assert.deepEqual([cluster.appliers.get(key), cluster.everDeclared], [[hot.name], []])
     })
   }
 
