@@ -49,9 +49,10 @@ test('Random runs: a site revives increments that have expired in another (slow)
 })
 
 test('Random runs: a session keeps the writes that no short TTL has reached (slow)', (t) => {
+  // Short TTLs end after the eighth increment of one field, which a shorter run may not reach.
   const keys = sessionKeys.filter((key) => key.includes('lasting'))
   for (let index = 0; index < 6; index++) {
-    const { merging, clocks } = run(t, { ...distantSites, seed: `rare ${seed + index}`, operations: 80, keys })
+    const { merging, clocks } = run(t, { ...distantSites, seed: `rare ${seed + index}`, keys })
     // Despite its short TTLs, the checker would notice if the session had vanished.
     const vanished = new MergingHistory()
     vanished.writes.push(...merging!.history.writes)
