@@ -28,3 +28,22 @@ test('ClusterPeers: responds to the ping of a node that is not a member', (t) =>
   assert.deepEqual(mock.calls[0]?.arguments.slice(0, 2), ['new:1', Channel.pong])
   sim.dispose()
 })
+
+test('ClusterPeers: times round trips again after pings were lost', (t) => {
+  const sim = new ClusterSim({ seed: 'lost pings', nodes: 2, operations: 0, faults: [] })
+  sim.start()
+  const { network, slowNodes } = sim.nodes[0]!.node.peers
+  const send = network.send.bind(network)
+  let lost = 0
+  t.mock.method(network, 'send', (...message: Parameters<typeof send>) => {
+    if (message[1] !== Channel.ping || lost > 0) return send(...message)
+    lost++
+    return true
+  })
+  assert.ok(sim.passUntil(() => lost > 0, 5000))
+  sim.pass(1000)
+  const { mock } = t.mock.method(slowNodes.detector, 'recordRoundTrip')
+  sim.pass(4000)
+  assert.ok(mock.callCount() >= 2, `${mock.callCount()} round trips were timed`)
+  sim.dispose()
+})
