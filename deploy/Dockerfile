@@ -1,17 +1,17 @@
 # An image of Sunwise, built from the repository:
 #
-#   docker build -f deploy/Dockerfile -t sunwise:0.2.0 .
+#   docker build -f deploy/Dockerfile -t sunwise:0.3.0 .
 #
 # The server listens on all addresses of the container, so it needs a certificate and a first admin.
 # Mount them where user 1000 can read them. docs/operations/secure-a-cluster.md creates the files.
 #
 #   docker run -d --name sunwise -p 7070:7070 -v sunwise:/var/lib/sunwise -v /etc/sunwise:/etc/sunwise:ro \
 #     -e SUNWISE_TLS_CERT=/etc/sunwise/cert.pem -e SUNWISE_TLS_KEY=/etc/sunwise/key.pem \
-#     -e SUNWISE_ADMIN_FILE=/etc/sunwise/admin.txt sunwise:0.2.0
+#     -e SUNWISE_ADMIN_FILE=/etc/sunwise/admin.txt sunwise:0.3.0
 #
 # To try it without both, publish the port to loopback only:
 #
-#   docker run -d --name sunwise -p 127.0.0.1:7070:7070 -e SUNWISE_INSECURE=true sunwise:0.2.0
+#   docker run -d --name sunwise -p 127.0.0.1:7070:7070 -e SUNWISE_INSECURE=true sunwise:0.3.0
 #   docker exec sunwise sunwise put greeting hello
 #
 # The server runs as a non-root user, and keeps its data in the volume /var/lib/sunwise. The base

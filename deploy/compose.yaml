@@ -1,7 +1,7 @@
 # Three nodes with TLS and users on one machine, to try a cluster in containers.
 # For several machines, see docs/operations/deploy.md.
 #
-#   docker build -f deploy/Dockerfile -t sunwise:0.2.0 .
+#   docker build -f deploy/Dockerfile -t sunwise:0.3.0 .
 #   export COMPOSE_FILE=deploy/compose.yaml
 #   docker compose up -d
 #   docker compose exec sunwise-a sunwise cluster init --data-dir /var/lib/sunwise/node
@@ -16,7 +16,7 @@
 name: sunwise
 
 x-node: &node
-  image: sunwise:0.2.0
+  image: sunwise:0.3.0
   # The image is built locally, and is not in a registry.
   pull_policy: never
   restart: unless-stopped
@@ -54,7 +54,7 @@ services:
   # Creates a certificate for the nodes and a random password for the first admin, once. It removes
   # the key of the authority, because the nodes can read this volume.
   setup:
-    image: sunwise:0.2.0
+    image: sunwise:0.3.0
     pull_policy: never
     network_mode: none
     read_only: true

@@ -28,7 +28,7 @@ import type { Catalog, Done } from '../env.ts'
 export type VersionRange = { readonly oldest: number; readonly newest: number }
 
 /** The cluster versions that this build supports. */
-export const supportedVersions: VersionRange = { oldest: 1, newest: 2 }
+export const supportedVersions: VersionRange = { oldest: 1, newest: 3 }
 
 /** The first cluster version that has each feature. */
 export const firstVersionWith = {

@@ -1,4 +1,4 @@
-/** A build opens the stored directory of each cluster version that it supports, and all backups (record.ts). */
+/** A build opens the stored directory and the backup of every cluster version (record.ts). */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
@@ -26,7 +26,7 @@ async function checkServer(server: ServerProcess, redisBucket: string): Promise<
   )
 }
 
-const { oldest, newest } = supportedVersions
+const { newest } = supportedVersions
 
 function unpack(archive: string): string {
   const directory = temporaryDirectory()
@@ -44,7 +44,7 @@ async function checkDirectory(archive: string, redisBucket: string): Promise<voi
 
 const redisBucketOf = (version: number): string => (version === 1 ? 'strong' : 'db0')
 
-for (let version = oldest; version <= newest; version++) {
+for (let version = 1; version <= newest; version++) {
   test(`A node starts on the stored data directory of cluster version ${version} (slow)`, () =>
     checkDirectory(filesOf(version).directory, redisBucketOf(version)))
 }

@@ -58,12 +58,7 @@ async function addNew(client: HttpClient, name: string, user: Readonly<Record<st
   try {
     return await client.admin<ChangedUser>('PUT', `users/${name}`, user, { 'if-none-match': '*' })
   } catch (error) {
-    if (!(error instanceof SunwiseError)) throw error
-    if (error.code === 'PRECONDITION_FAILED') throw userExists(name)
-    // A node of release 0.1.0 refuses the condition, so only this command can check it.
-    if (error.code !== 'BAD_REQUEST') throw error
-    if ((await userNamed(client, name)) !== undefined) throw userExists(name)
-    return await client.admin<ChangedUser>('PUT', `users/${name}`, user)
+    throw error instanceof SunwiseError && error.code === 'PRECONDITION_FAILED' ? userExists(name) : error
   }
 }
 
