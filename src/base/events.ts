@@ -179,6 +179,12 @@ export const EventTable = {
       `"${f.directory}" is a copy, and may lack recent writes. ` +
       'This node serves each partition again once it has compared it with all other replicas',
   ),
+  'node.tokensMayFall': warn(
+    'a single node starts on a copy, and cannot keep its fencing tokens growing',
+    (f: { directory: string; reason: string }) =>
+      `"${f.directory}" may lack recent writes, and its fencing tokens may be lower than before, because ${f.reason}. ` +
+      'Stop all holders of locks, and reset the highest token that each protected resource has seen',
+  ),
   'node.rolledBack': warn(
     'the disk is an old snapshot',
     (_: None) =>

@@ -212,7 +212,8 @@ export class MetadataRegistry {
     const { replicationFactor, buckets, nextBucketId, redisBucket } = agreed
     // The topology is stored already, and its new terms may begin before this method ends.
     this.#useETagBase(agreed)
-    const settings = { redisBucket, ...(agreed.etagBase !== undefined && { etagBase: agreed.etagBase }) }
+    // Undefined must replace the base that this node had before it joined.
+    const settings = { redisBucket, etagBase: agreed.etagBase as number }
     await this.#apply(() => ({ replicationFactor, buckets, nextBucketId, ...settings, ...this.#usersOf(agreed) }))
   }
 

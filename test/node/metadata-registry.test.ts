@@ -6,6 +6,7 @@ import { ClusterLimits, hintBucketId } from '../../src/config.ts'
 import { isRetired } from '../../src/engine/storage/known-buckets.ts'
 import { NodeRecord } from '../../src/node/data-directory/node-record.ts'
 import type { MetadataRegistry } from '../../src/node/metadata-registry.ts'
+import { settled } from '../../src/os/settled.ts'
 import type { ThreadMetadata } from '../../src/threads/messages.ts'
 import { idOf } from '../cluster/topology/topology-fixture.ts'
 import { SimCatalog } from '../sim/sim-catalog.ts'
@@ -33,6 +34,17 @@ test('MetadataRegistry responds to a change only after all threads have applied 
   reported[1].take()
   await nextIteration()
   assert.deepEqual(responses, ['put', 'delete'])
+})
+
+test('MetadataRegistry forgets its own ETag base when it adopts a cluster that has none', async () => {
+  const record = new NodeRecord(new SimCatalog())
+  await settled((done) => record.version.activate(record.version.supported.newest, done))
+  const registry = registryWith({ record })
+  const agreed = registry.stored
+  await registry.raiseETags(0, 0)
+  assert.ok(registryWith({ record }).etagBase > 0)
+  await registry.adopt(agreed)
+  assert.deepEqual([registry.etagBase, registryWith({ record }).etagBase], [0, 0])
 })
 
 test('MetadataRegistry limits values to the smaller of the bucket and server limits', async () => {

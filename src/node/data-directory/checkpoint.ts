@@ -222,7 +222,8 @@ class CheckpointWriter {
 
   /**
    * Writes a catalog without an actor, so that the first start creates a new one. The original goes
-   * on assigning dots with its own actor, and no dot may stand for two writes.
+   * on assigning dots with its own actor, and no dot may stand for two writes. That start also raises
+   * the ETag base, because the original goes on issuing fencing tokens too.
    */
   async #writeCatalog(logs: readonly string[]): Promise<void> {
     const { identity, log, rows, shards } = this.#source

@@ -7,19 +7,22 @@ import { randomBytes } from 'node:crypto'
 import { statSync } from 'node:fs'
 import { join } from 'node:path'
 import { SunwiseError } from '../../base/errors.ts'
+import { firstVersionWith } from '../../cluster/cluster-version.ts'
 import { resyncAllEdit } from '../../cluster/repair/resync-list.ts'
 import type { Config } from '../../config.ts'
 import { strayFiles } from '../../engine/storage/tables/table-catalog.ts'
-import type { Logger } from '../../env.ts'
+import type { CatalogEdit, Logger } from '../../env.ts'
+import { etagBaseMax, nextETagBase } from '../../model/versions/strong/etag-base.ts'
 import type { HostCatalog } from '../../os/catalog.ts'
 import { catalogFileName } from '../../os/catalog-file.ts'
 import type { HostDisk } from '../../os/disk/disk.ts'
 import { existingParent, makeDirectories } from '../../os/disk/make-directory.ts'
+import { dateNow } from '../../os/real-time.ts'
 import { settled } from '../../os/settled.ts'
 import { segmentBytesOf } from '../../threads/memory-plan.ts'
 import { accessError, checkAccess } from './directory-access.ts'
 import { missingLog, missingLogFiles } from './log-files.ts'
-import type { ActorRow, Identity, LogRow, NodeRecord } from './node-record.ts'
+import { type ActorRow, type Identity, type LogRow, type NodeRecord, settingsEdit } from './node-record.ts'
 import { logDirectoryOf, reshard, tablesDirectory } from './reshard.ts'
 
 /**
@@ -98,6 +101,9 @@ function directoryIdOf(directory: string): Omit<ActorRow, 'low' | 'high'> {
  * Returns the actor of this process run, which is durable before the first write. Keeps the last
  * process run's actor, unless some of its writes may be lost. Writes may be lost after a crash with
  * unsynced writes, in a copied directory, or after a salvage. When in doubt, creates a new actor.
+ *
+ * Strong writes are always synced, so only a copy or a salvage also needs a new ETag base. A member
+ * needs none, because its ETags follow the terms of its cluster.
  */
 export async function loadActor(
   record: NodeRecord,
@@ -118,9 +124,30 @@ export async function loadActor(
   // A copy may be old and lack writes that other nodes have seen. Only inodes reveal a copy: the
   // device number and birth time can also change for other reasons.
   const isCopy = present?.inode !== directoryId.inode || present.catalogInode !== directoryId.catalogInode
-  await record.putActor(actor, isCopy && record.isMember ? [resyncAllEdit()] : [])
+  const edits = isCopy && record.isMember ? [resyncAllEdit()] : []
+  // A needless new base costs less than a missed one, so here the birth time counts too.
+  const mayBeOld =
+    record.log !== undefined && (isCopy || salvage || present.catalogBornMs !== directoryId.catalogBornMs)
+  if (mayBeOld && !record.isMember && !record.isJoining) edits.push(...raisedETagBase(record, directory, logger))
+  // One commit: after it, nothing shows that these files are a copy.
+  await record.putActor(actor, edits)
   if (isCopy && record.isMember) logger.emit('node.moved', { directory })
   return actor
+}
+
+/**
+ * Returns the edits that make the next ETags of a single node exceed those that its files have
+ * missed, as a restore does. The store may have issued any number of them since its checkpoint.
+ */
+function raisedETagBase(record: NodeRecord, directory: string, logger: Logger): CatalogEdit[] {
+  const { redisBucket, etagBase: own = 0 } = record.metadata()
+  const etagBase = nextETagBase({ wallMs: dateNow(), own, backedUp: own })
+  const { active } = record.version
+  if (active >= firstVersionWith.restoredSettings && etagBase <= etagBaseMax)
+    return [settingsEdit({ redisBucket, etagBase })]
+  const reason = etagBase > etagBaseMax ? 'the clock is too far ahead' : `it has cluster version ${active}`
+  logger.emit('node.tokensMayFall', { directory, reason })
+  return []
 }
 
 /**

@@ -90,6 +90,12 @@ function put(key: string, row: unknown): CatalogEdit {
   return { op: 'put', key, value: new TextEncoder().encode(JSON.stringify(row)) }
 }
 
+type Settings = { readonly redisBucket: string; readonly etagBase?: number | undefined }
+
+export function settingsEdit(settings: Settings): CatalogEdit {
+  return put(settingsRowKey, settings)
+}
+
 /** Reads and writes the rows. A write is durable when its promise resolves. */
 export class NodeRecord {
   readonly #catalog: Catalog
@@ -167,7 +173,7 @@ export class NodeRecord {
 
   /** Stores the identity of a node that begins a new store, and the settings of that store. */
   putNewStore(identity: Identity): Promise<void> {
-    return this.#commit([put('identity', identity), put(settingsRowKey, { redisBucket: redisBucketName })])
+    return this.#commit([put('identity', identity), settingsEdit({ redisBucket: redisBucketName })])
   }
 
   /** Whether the node has a cluster topology. */
@@ -208,7 +214,7 @@ export class NodeRecord {
       ...gone.map(({ name }) => ({ op: 'delete' as const, key: `buckets/${name}` })),
       ...changed.map((bucket) => put(`buckets/${bucket.name}`, bucket)),
       put('bucketId', { next }),
-      ...(hasSameSettings ? [] : [put(settingsRowKey, { redisBucket, etagBase })]),
+      ...(hasSameSettings ? [] : [settingsEdit({ redisBucket, etagBase })]),
       ...(hasSameUsers ? [] : [put('users', { users, tokens })]),
     ])
   }

@@ -29,7 +29,7 @@ import { rejectsWith } from '../../support/errors.ts'
 import { applicationLogger } from '../../support/event-log.ts'
 import { lazy } from '../../support/lazy.ts'
 import { temporaryDirectory, temporaryPath } from '../../support/temporary-directory.ts'
-import { until } from '../../support/wait.ts'
+import { patient, until } from '../../support/wait.ts'
 
 const MiB = 1024 * 1024
 const root = temporaryDirectory()
@@ -409,16 +409,42 @@ test('a checkpoint fails if a table is missing or truncated, and reports the tab
   await createCheckpoint(data, target)
 })
 
-test('Stores that continue from the same checkpoint give their next writes different ETags (slow)', async () => {
-  const [source, copy] = [temporaryPath(), temporaryPath()]
-  const etagAfterPut = async (dir: string): Promise<string> => {
-    await using store = await openStore(dir)
-    return (await store.bucket('strong').put('key', dir)).etag!
+/** Starts a store, and returns the ETag of a write to a strong key. */
+async function nextToken(dir: string, options: Partial<OpenOptions> = {}): Promise<string> {
+  await using store = await openStore(dir, options)
+  return (await store.bucket('strong').put('lock', dir, patient)).etag!
+}
+
+const assertGrowing = (tokens: readonly string[]): void => assert.deepEqual(tokens, [...new Set(tokens)].sort())
+
+test('Fencing tokens on a checkpoint exceed those that its store and its earlier copies have issued since (slow)', async () => {
+  const [source, checkpoint] = [temporaryPath(), temporaryPath()]
+  const startOnCopy = (options?: Partial<OpenOptions>): Promise<string> => {
+    const copy = temporaryPath()
+    cpSync(checkpoint, copy, { recursive: true })
+    return nextToken(copy, options)
   }
-  const first = await etagAfterPut(source)
-  await createCheckpoint(source, copy)
-  // After a start, ETags are ahead of the clock, so the time of a write does not tell them apart.
-  const later = [await etagAfterPut(source), await etagAfterPut(copy)]
-  assert.notEqual(later[0], later[1])
-  for (const etag of later) assert.ok(etag > first)
+  const tokens = [await nextToken(source)]
+  await createCheckpoint(source, checkpoint)
+  // Each start moves the ETags ahead of the clock.
+  tokens.push(await nextToken(source), await nextToken(source))
+  tokens.push(await startOnCopy(), await startOnCopy({ peer: '127.0.0.1:0' }), await nextToken(checkpoint))
+  // The checkpoint is now a used directory, and its copies lack its later starts.
+  tokens.push(await startOnCopy(), await startOnCopy())
+  assertGrowing(tokens)
+})
+
+test('A start on a checkpoint that fails halfway still raises the fencing tokens, and no later ETag matches (slow)', async () => {
+  const [source, checkpoint] = [temporaryPath(), temporaryPath()]
+  const saved = await nextToken(source)
+  await createCheckpoint(source, checkpoint)
+  const later = [await nextToken(source), await nextToken(source)]
+  // The start notices the missing log after it has stored its new actor.
+  renameSync(join(checkpoint, 'log/1/0'), join(checkpoint, 'away'))
+  await rejectsWith(openStore(checkpoint), 'LOG_CORRUPT')
+  renameSync(join(checkpoint, 'away'), join(checkpoint, 'log/1/0'))
+  await using store = await openStore(checkpoint)
+  const strong = store.bucket('strong')
+  for (const ifMatch of later) await rejectsWith(strong.put('lock', 'stale', { ifMatch }), 'PRECONDITION_FAILED')
+  assertGrowing([...later, (await strong.put('lock', 'new', { ifMatch: saved })).etag!])
 })

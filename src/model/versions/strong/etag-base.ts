@@ -1,5 +1,6 @@
 /**
- * Keeps ETags, which serve as fencing tokens, growing across a restore.
+ * Keeps ETags, which serve as fencing tokens, growing across a restore. A single node that starts on
+ * a checkpoint or another copy of its directory counts as restored.
  *
  * An ETag is two numbers below 2^53. At first they are the term and the sequence of a ballot. But
  * terms cannot order two stores: a cluster may reach epoch 90 after its last backup, and the cluster
