@@ -41,15 +41,19 @@ async function redirect(line: string, { mode = 0o644, content = '', uid, sudoUid
   return { mode: modeOf(path), isWarned: terminal.errorText.includes('all users can read') }
 }
 
-test('A file that gets a token, keys or values becomes private, and any other keeps its mode', async () => {
+test('A file that gets a token, a backup or an export becomes private, and any other keeps its mode', async () => {
   const secrets = ['token create shop', 'export -', 'backup create -', `backup export ${root}/none default`]
-  const values = ['get key', 'list', 'ls --values', 'watch', 'transaction']
+  const values = ['get key', 'get key --all', 'list', 'ls --values', 'watch', 'transaction', 'incr key', 'count']
   const others = ['status', 'token list', 'bucket list', `export ${root}/file`, `backup create ${root}/backups`]
-  for (const line of [...secrets, ...values]) assert.equal((await redirect(line)).mode, '600', line)
-  for (const line of others) assert.equal((await redirect(line)).mode, '644', line)
-  const appended = { content: 'earlier\n' }
-  for (const line of secrets) assert.equal((await redirect(line, appended)).mode, '600', line)
-  for (const line of values) assert.equal((await redirect(line, appended)).mode, '644', line)
+  for (const [format, content] of [
+    ['text', ''],
+    ['json', 'earlier\n'],
+  ] as const) {
+    const modeAfter = async (line: string): Promise<string> =>
+      (await redirect(`${line} -o ${format}`, { content })).mode
+    for (const line of secrets) assert.equal(await modeAfter(line), '600', line)
+    for (const line of [...values, ...others]) assert.equal(await modeAfter(line), '644', line)
+  }
   assert.equal((await redirect('token create shop', { mode: 0o666 })).mode, '600')
   assert.deepEqual(await redirect('token create shop', { mode: 0o640 }), { mode: '640', isWarned: false })
 })

@@ -166,16 +166,15 @@ test('put and delete pass preconditions and context on', async () => {
   assert.deepEqual([failure.code, failure.outcome, failure.etag], ['PRECONDITION_FAILED', 'none', '2'])
 })
 
-test('get prints the winner and warns about siblings; --all prints all of them', async () => {
+test('get fails for a key with siblings, and names --all, which prints all of them', async () => {
   await using server = await FakeServer.start()
   const sibling = (text: string) => ({ value: Buffer.from(text), contentType: 'a/b', etag: 'e' })
   server.values.set('k', [sibling('one'), sibling('two')])
-  const winner = await run(server, ['get', 'k'])
-  assert.deepEqual([winner.output, winner.code], ['one', 0])
-  assert.match(winner.errors, /2 siblings/)
-  const listed = await run(server, ['list', '--values'])
-  assert.deepEqual([listed.output, listed.code], ['k\tone\n', 0])
-  assert.match(listed.errors, /k has 2 siblings/)
+  for (const format of ['text', 'json']) {
+    const { output, code, errors } = await run(server, ['get', 'k', '-o', format])
+    assert.deepEqual([output, code], ['', 4])
+    assert.match(errors, /has 2 values \(siblings\).* --all.*HAS_SIBLINGS/)
+  }
   const all = JSON.parse((await run(server, ['get', 'k', '--all'])).output)
   assert.deepEqual(
     all.values.map(({ value }: { value: string }) => value),

@@ -46,7 +46,14 @@ const valueMembers = (stored: PlainValue): Record<string, unknown> => ({
   modifiedAtMs: stored.modifiedAtMs,
 })
 
-/** Prints the value of a key. @throws SunwiseError `NOT_FOUND` */
+/** Returns a key and all its values as text, separated by tabs. */
+function columnsOf(key: Uint8Array, values: readonly PlainValue[] = []): string {
+  let line = lineText(key)
+  for (const { value } of values) line += `\t${lineText(value)}`
+  return line
+}
+
+/** Prints the value of a key. @throws SunwiseError `NOT_FOUND`, `HAS_SIBLINGS` */
 export async function getCommand(context: CommandContext<'get'>, argument: string): Promise<void> {
   const key = keyOf(context, argument)
   const { terminal, options } = context
@@ -65,7 +72,11 @@ export async function getCommand(context: CommandContext<'get'>, argument: strin
     await print(terminal.stdout, `${jsonText(all, context.output === 'json' ? 0 : 2)}\n`)
     return
   }
-  if (siblings > 1) note(terminal, `${siblings} siblings; this is the winner, --all shows all`)
+  if (siblings > 1) {
+    const problem = `The key ${jsonText(argument)} has ${siblings} values (siblings), because it was written concurrently`
+    const advice = 'Show them with --all, and replace them with "put --context"'
+    throw new SunwiseError('HAS_SIBLINGS', `${problem}. ${advice}`, { extra: { siblings } })
+  }
   if (context.output === 'text') {
     await print(terminal.stdout, winner.value)
     // Otherwise the shell prompt would follow the value on the same line.
@@ -293,7 +304,7 @@ export async function countCommand(context: CommandContext<'count'>, prefix?: st
   await print(context.terminal.stdout, `${context.output === 'json' ? jsonText({ count }) : count}\n`)
 }
 
-/** Prints one key per line. With `--values`, the winning value follows after a tab. */
+/** Prints one key per line. With `--values`, each of its values follows after a tab. */
 export async function listCommand(context: CommandContext<'list'>, prefix?: string): Promise<void> {
   const limit = parsedOption(context, 'limit', integerFrom(1), 'a positive integer')
   const values = context.options.values === true
@@ -315,11 +326,8 @@ export async function listCommand(context: CommandContext<'list'>, prefix?: stri
       const line =
         context.output === 'json'
           ? jsonText({ ...keyMember(key), ...(winner && valueMembers(winner)), etag, siblings: stored?.length })
-          : lineText(key) + (winner === undefined ? '' : `\t${lineText(winner.value)}`)
+          : columnsOf(key, stored)
       if (!(await lines.add(line))) return
-      if (context.output === 'json' || stored === undefined || stored.length < 2) continue
-      if (!(await lines.flush())) return
-      note(context.terminal, `${lineText(key)} has ${stored.length} siblings; this is the winner, get --all shows all`)
     }
   } catch (error) {
     await lines.flush()
@@ -331,7 +339,7 @@ export async function listCommand(context: CommandContext<'list'>, prefix?: stri
   }
 }
 
-/** Prints `put` or `delete` and the key, until it is interrupted. With `--values`, the winning value follows. */
+/** Prints `put` or `delete` and the key, until it is interrupted. With `--values`, its values follow. */
 export async function watchCommand(context: CommandContext<'watch'>, argument?: string): Promise<void> {
   const isKey = context.options.key === true
   const range = rangeOf(context, isKey ? undefined : argument)
@@ -345,7 +353,7 @@ export async function watchCommand(context: CommandContext<'watch'>, argument?: 
   })
   for await (const { type, keyBytes, entry, degraded } of events) {
     const winner = entry?.values[0]
-    let line = `${type}\t${lineText(keyBytes)}${winner === undefined ? '' : `\t${lineText(winner.value)}`}`
+    let line = `${type}\t${columnsOf(keyBytes, entry?.values)}`
     if (context.output === 'json') {
       const stored = winner && { ...valueMembers(winner), etag: entry!.etag, siblings: entry!.values.length }
       line = jsonText({ type, ...keyMember(keyBytes), ...stored, degraded })

@@ -27,7 +27,10 @@ const ranged = definer(clientSettings, {
 })
 
 export const dataCommands = {
-  get: keyed('get <key>', 'print a value', { '--all': 'print all values of the key, as JSON', ...readLevel }),
+  get: keyed('get <key>', 'print a value', {
+    '--all': 'print all values of the key, as JSON. A key with siblings needs this',
+    ...readLevel,
+  }),
   put: write('put|set <key> [value]', 'write a value. Use - to read it from standard input', {
     '-f, --file <file>': 'read the value from a file',
     '--ttl <duration>': 'time until the value expires, such as 30s or 7d, or none',
