@@ -104,8 +104,13 @@ test('A restore brings back settings, siblings, expiry and users, and can be rep
   ])
   assert.deepEqual(await contentOf(fresh.store), expected)
   const login = async (env: object) =>
-    (await sunwise('get cart --bucket carts', '', { SUNWISE_ENDPOINT: fresh.endpoint, SUNWISE_TIMEOUT: '30s', ...env }))
-      .errors
+    (
+      await sunwise('get cart --all --bucket carts', '', {
+        SUNWISE_ENDPOINT: fresh.endpoint,
+        SUNWISE_TIMEOUT: '30s',
+        ...env,
+      })
+    ).errors
   for (const env of [
     { SUNWISE_TOKEN: tokens.shop },
     { SUNWISE_TOKEN: tokens.admin },
