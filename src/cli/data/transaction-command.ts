@@ -45,7 +45,7 @@ function operationsOf(input: string): OperationOrCheck[] {
     throw new SunwiseError('BAD_REQUEST', 'The transaction is not an array, such as [{"op":"get","key":"{a}b"}]')
   }
   const operations: OperationOrCheck[] = []
-  const parser = operationsParser('array', (element) => operations.push(operationOf(element)))
+  const parser = operationsParser('array', Limits.valueBytesMax, (element) => operations.push(operationOf(element)))
   try {
     parser.feed(Buffer.from(input))
     parser.end()

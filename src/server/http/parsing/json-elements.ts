@@ -12,16 +12,46 @@
  * Some members are *verbatim*, such as the `value` of a put. Unless such a member is a string, the
  * element has its source, as bytes. It is data that the server only stores, so it may be nested
  * deeper than the rest, and have any number of members. `JSON.parse` then never sees it.
+ *
+ * A member that is too large to be valid becomes `Oversized`, and only the splitter reads it, chunk
+ * by chunk. So refusing 15 MB costs one pass, and the other elements of the body still count.
  */
 import { isAscii, isUtf8 } from 'node:buffer'
 import { SunwiseError } from '../../../base/errors.ts'
 import { tryParseJson } from '../../../base/json.ts'
 import { ConnectionLimits } from '../../../config.ts'
 import { sourcesOfMembers } from './json-source.ts'
-import { type JsonFault, type JsonLimits, JsonSplitter } from './json-splitter.ts'
+import { isSpace, type JsonFault, type JsonLimits, JsonSplitter } from './json-splitter.ts'
 import { isJson } from './json-syntax.ts'
 
 type Members = Record<string, unknown>
+
+/** The names of the verbatim members, and the size of the largest value that the server stores. */
+export type Verbatim = { readonly names: readonly string[]; readonly bytesMax: number }
+
+/** Stands for the value of a member that is too large to be valid. Not even its syntax was checked. */
+export class Oversized {
+  readonly bytes: number
+
+  constructor(bytes: number) {
+    this.bytes = bytes
+  }
+}
+
+const quote = 0x22
+const colon = 0x3a
+const openBrace = 0x7b
+const placeholder = Buffer.from('0')
+const notUtf8 = 'The JSON is not valid UTF-8'
+/**
+ * The most that a byte of a value takes in a string: as base64 in which each character is an escape.
+ * Padding and quotes take less than 3 such bytes.
+ */
+const escapedBytes = 8
+/** No field but a value is this large. */
+const fieldBytesMax = 1024 * 1024
+/** A larger element is parsed member by member. */
+const smallBytesMax = 64 * 1024
 
 function refuse(detail: string): SunwiseError {
   return new SunwiseError('BAD_REQUEST', detail)
@@ -53,8 +83,23 @@ function parseElement(bytes: Buffer, topMembers: number): unknown {
 }
 
 function textOf(bytes: Buffer): string {
-  if (!isUtf8(bytes)) throw refuse('The JSON is not valid UTF-8')
+  if (!isUtf8(bytes)) throw refuse(notUtf8)
   return bytes.toString('utf8')
+}
+
+function nameOf(source: Buffer): string {
+  if (source[0] !== quote) throw refuse('The JSON is malformed')
+  if (source.length > fieldBytesMax) throw refuse(`A name in the JSON is longer than ${fieldBytesMax} bytes`)
+  return parseElement(source, 0) as string
+}
+
+/** Returns a part of the bytes, without the white space at its ends. */
+function trimmed(bytes: Buffer, from: number, to: number): Buffer {
+  let start = from
+  let end = to
+  while (start < end && isSpace(bytes[start]!)) start++
+  while (end > start && isSpace(bytes[end - 1]!)) end--
+  return bytes.subarray(start, end)
 }
 
 function checkNames(value: unknown, topMembers: number): unknown {
@@ -102,7 +147,7 @@ export class JsonElements {
   readonly #splitter: JsonSplitter
   readonly #limits: JsonLimits
   readonly #take: (element: unknown) => void
-  readonly #verbatim: readonly string[]
+  readonly #verbatim: Verbatim
   /**
    * Adjacent elements that are not parsed yet. All are in `#pendingBytes`, and `#pending` has three
    * numbers for each: `from`, `to` and `topMembers`.
@@ -110,15 +155,12 @@ export class JsonElements {
   #pendingBytes: Buffer | undefined
   #pending: number[] = []
 
-  /**
-   * `take` receives each parsed element in order. It can throw a SunwiseError to stop. `verbatim`
-   * has the names of the verbatim members.
-   */
+  /** `take` receives each parsed element in order. It can throw a SunwiseError to stop. */
   constructor(
     form: 'array' | 'lines',
     limits: JsonLimits,
     take: (element: unknown) => void,
-    verbatim: readonly string[] = [],
+    verbatim: Verbatim = { names: [], bytesMax: limits.bytesMax },
   ) {
     this.#limits = limits
     this.#take = take
@@ -131,9 +173,9 @@ export class JsonElements {
     }
     this.#splitter = new JsonSplitter(form, outerLimits, {
       element: (bytes, from, to, topMembers) => {
-        if (!this.#splitter.isWithin(limits)) {
+        if (!this.#splitter.isWithin(limits) || to - from > smallBytesMax) {
           this.#parsePending()
-          return take(this.#parseLarge(bytes.subarray(from, to), topMembers))
+          return take(this.#parseLarge(bytes.subarray(from, to)))
         }
         // One call can parse only elements that lie in the same buffer with commas between them.
         // Lines have no commas.
@@ -182,38 +224,58 @@ export class JsonElements {
         values?.length === pending.length / 3
           ? checkNames(values[at / 3], topMembers)
           : parseElement(bytes.subarray(pending[at], pending[at + 1]), topMembers)
-      if (this.#needsSources(element))
-        this.#addSources(element, sourcesOfMembers(bytes.toString('utf8', pending[at], pending[at + 1])))
+      if (this.#needsSources(element)) this.#addSources(element, bytes.toString('utf8', pending[at], pending[at + 1]))
       this.#take(element)
     }
   }
 
-  /** Parses an element that exceeds the limits. It is valid if only its verbatim members do so. */
-  #parseLarge(bytes: Buffer, topMembers: number): unknown {
-    const text = textOf(bytes)
-    if (!text.startsWith('{') || topMembers > this.#limits.membersMax) return parseJson(bytes, this.#limits)
-    if (!isJson(bytes)) throw refuse('The JSON is malformed')
-    const members = [...sourcesOfMembers(text)]
-    const rest = members.map(
-      ([name, source]) => `${JSON.stringify(name)}:${this.#isVerbatim(name, source) ? 0 : source}`,
-    )
-    const element = parseJson(Buffer.from(`{${rest.join()}}`), this.#limits) as Members
-    this.#addSources(element, members)
+  /**
+   * Parses an element that is large or exceeds the limits. Takes out the values that are strings,
+   * verbatim or oversized. The rest must keep within the limits.
+   */
+  #parseLarge(bytes: Buffer): unknown {
+    const separators = this.#splitter.separators()
+    if (bytes[0] !== openBrace || separators === undefined) return parseJson(bytes, this.#limits)
+    const taken: [name: string, value: unknown][] = []
+    const rest: Buffer[] = []
+    let restFrom = 0
+    for (const [index, at] of separators.entries()) {
+      if (bytes[at] !== colon) continue
+      const name = nameOf(trimmed(bytes, (separators[index - 1] ?? 0) + 1, at))
+      const end = separators[index + 1] ?? bytes.length - 1
+      const value = this.#valueOf(name, trimmed(bytes, at + 1, end))
+      if (value === undefined) continue
+      taken.push([name, value])
+      rest.push(bytes.subarray(restFrom, at + 1), placeholder)
+      restFrom = end
+    }
+    const element = parseJson(Buffer.concat([...rest, bytes.subarray(restFrom)]), this.#limits) as Members
+    for (const [name, value] of taken) element[name] = value
     return element
+  }
+
+  /** Returns a member's value, or undefined if it must be parsed with the rest of its element. */
+  #valueOf(name: string, source: Buffer): unknown {
+    const { names, bytesMax } = this.#verbatim
+    if (source.length > Math.max(fieldBytesMax, escapedBytes * (bytesMax + 3))) return new Oversized(source.length)
+    if (source[0] === quote) return parseElement(source, 0)
+    if (!names.includes(name)) return undefined
+    if (source.length > bytesMax) return new Oversized(source.length)
+    if (!isUtf8(source)) throw refuse(notUtf8)
+    if (!isJson(source)) throw refuse('The JSON is malformed')
+    // A view would keep the whole element in memory.
+    return Buffer.from(source)
   }
 
   #needsSources(element: unknown): element is Members {
     if (typeof element !== 'object') return false
     for (const name in element)
-      if (typeof (element as Members)[name] !== 'string' && this.#verbatim.includes(name)) return true
+      if (typeof (element as Members)[name] !== 'string' && this.#verbatim.names.includes(name)) return true
     return false
   }
 
-  #isVerbatim(name: string, source: string): boolean {
-    return !source.startsWith('"') && this.#verbatim.includes(name)
-  }
-
-  #addSources(element: Members, members: Iterable<[name: string, source: string]>): void {
-    for (const [name, source] of members) if (this.#isVerbatim(name, source)) element[name] = Buffer.from(source)
+  #addSources(element: Members, text: string): void {
+    for (const [name, source] of sourcesOfMembers(text))
+      if (!source.startsWith('"') && this.#verbatim.names.includes(name)) element[name] = Buffer.from(source)
   }
 }

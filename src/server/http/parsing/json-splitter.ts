@@ -54,7 +54,10 @@ const closeBracket = 0x5d
 const openBrace = 0x7b
 const closeBrace = 0x7d
 
-const isSpace = (byte: number): boolean => byte === 0x20 || byte === newline || byte === 0x0d || byte === 0x09
+/** Enough for an object of 512 members. */
+const separatorsMax = 1024
+
+export const isSpace = (byte: number): boolean => byte === 0x20 || byte === newline || byte === 0x0d || byte === 0x09
 const isDelimiter = (byte: number): boolean => byte === comma || byte === closeBracket || byte === closeBrace
 
 /** Call `push` for each chunk, then `end`. */
@@ -75,6 +78,9 @@ export class JsonSplitter {
   /** `#members` counts the colons and commas outside strings, `#topMembers` the colons at depth 1. */
   #members = 0
   #topMembers = 0
+  /** The first `#separatorCount` belong to the current element. */
+  readonly #separators: number[] = []
+  #separatorCount = 0
   #isInString = false
   #isEscaped = false
 
@@ -103,6 +109,14 @@ export class JsonSplitter {
   /** Returns whether the element that the sink is receiving also keeps within lower limits. */
   isWithin({ depthMax, membersMax }: JsonLimits): boolean {
     return this.#deepest <= depthMax && this.#members <= membersMax
+  }
+
+  /**
+   * Returns the offsets of the colons and commas at depth 1 in the element that the sink is
+   * receiving, or undefined if it has too many. They locate its members without a second pass.
+   */
+  separators(): readonly number[] | undefined {
+    return this.#separatorCount > separatorsMax ? undefined : this.#separators.slice(0, this.#separatorCount)
   }
 
   /**
@@ -155,6 +169,7 @@ export class JsonSplitter {
     this.#deepest = 0
     this.#members = 0
     this.#topMembers = 0
+    this.#separatorCount = 0
     this.#isInString = false
     this.#isEscaped = false
     return false
@@ -166,37 +181,55 @@ export class JsonSplitter {
     const endsItself = this.#form === 'array' || this.#form === 'values'
     const lineEnd = this.#form === 'lines' ? chunk.indexOf(newline, from) : -1
     const end = lineEnd === -1 ? chunk.length : lineEnd
-    for (let at = from; at < end; at++) {
-      if (this.#isEscaped) {
-        this.#isEscaped = false
-      } else if (this.#isInString) {
-        while (at < end && chunk[at] !== quote && chunk[at] !== backslash) at++
-        if (at === end) break
-        if (chunk[at] === backslash) this.#isEscaped = true
-        else if (endsItself && this.#depth === 0) return this.#endElement(chunk, from, at + 1)
-        else this.#isInString = false
-      } else {
-        const byte = chunk[at]!
-        // A number, `true`, `false` or `null` has no last byte that marks its end.
-        if (endsItself && this.#depth === 0 && (isDelimiter(byte) || isSpace(byte))) {
-          return this.#endElement(chunk, from, at)
-        }
-        if (byte === quote) this.#isInString = true
-        else if (byte === colon || byte === comma) {
-          if (byte === colon && this.#depth === 1) this.#topMembers++
-          if (++this.#members > this.#limits.membersMax) return this.#stop('tooManyMembers')
-        } else if (byte === openBrace || byte === openBracket) {
-          if (++this.#depth > this.#deepest) this.#deepest = this.#depth
-          if (this.#depth > this.#limits.depthMax) return this.#stop('tooDeep')
-        } else if (byte === closeBrace || byte === closeBracket) {
-          if (--this.#depth === 0 && endsItself) return this.#endElement(chunk, from, at + 1)
-        }
-      }
+    const { depthMax, membersMax } = this.#limits
+    // The loop runs for each byte, and is several times faster with these in variables.
+    let depth = this.#depth
+    let members = this.#members
+    let at = from
+    let isComplete = false
+    if (this.#isInString) {
+      at = this.#afterString(chunk, from, end)
+      isComplete = endsItself && depth === 0 && !this.#isInString
     }
+    while (at < end && !isComplete) {
+      const byte = chunk[at++]!
+      // A number, `true`, `false` or `null` has no last byte that marks its end.
+      if (depth === 0 && endsItself && (isDelimiter(byte) || isSpace(byte))) {
+        at--
+        isComplete = true
+      } else if (byte === comma || byte === colon) {
+        if (depth === 1) this.#addSeparator(byte, this.#carriedBytes + at - 1 - from)
+        if (++members > membersMax) return this.#stop('tooManyMembers')
+      } else if (byte === quote) {
+        at = this.#afterString(chunk, at, end)
+        isComplete = endsItself && depth === 0 && !this.#isInString
+      } else if (byte === openBrace || byte === openBracket) {
+        if (++depth > this.#deepest) this.#deepest = depth
+        if (depth > depthMax) return this.#stop('tooDeep')
+      } else if (byte === closeBrace || byte === closeBracket) isComplete = --depth === 0 && endsItself
+    }
+    this.#depth = depth
+    this.#members = members
+    if (isComplete) return this.#endElement(chunk, from, at)
     if (lineEnd !== -1) return this.#endElement(chunk, from, lineEnd)
     this.#carriedBytes += end - from
     if (this.#carriedBytes <= this.#limits.bytesMax) this.#carried.add(chunk.subarray(from))
     return end
+  }
+
+  /** Reads the inside of a string, and returns the position after its closing quote, or else `end`. */
+  #afterString(chunk: Buffer, from: number, end: number): number {
+    let at = this.#isEscaped ? from + 1 : from
+    while (at < end && chunk[at] !== quote) at += chunk[at] === backslash ? 2 : 1
+    this.#isEscaped = at > end
+    this.#isInString = at >= end
+    return Math.min(at + 1, end)
+  }
+
+  #addSeparator(byte: number, offset: number): void {
+    if (byte === colon) this.#topMembers++
+    if (this.#separatorCount < separatorsMax) this.#separators[this.#separatorCount] = offset
+    this.#separatorCount++
   }
 
   /** Passes the element that ends at `to` to the sink. Returns `to`. */

@@ -26,7 +26,7 @@ import type { DataOperation, TransactOperation, WriteRequestOptions } from '../.
 import { DefaultType } from '../../../model/versions/content-types.ts'
 import { editParts, incrementOperand, writeKindNames } from '../../../model/write-kinds.ts'
 import { decodeBase64, decodeBase64Url } from '../parsing/base64.ts'
-import { JsonElements } from '../parsing/json-elements.ts'
+import { JsonElements, Oversized } from '../parsing/json-elements.ts'
 import { checkContentType, parseContext } from '../parsing/request-fields.ts'
 import { checkKeyBytes } from '../parsing/target.ts'
 import { optionDescriptions } from '../schemas/option-descriptions.ts'
@@ -94,8 +94,12 @@ const operationLimits = { bytesMax: Limits.batchBytesMax, depthMax: ConnectionLi
 const verbatimFields = ['value', ...editParts]
 
 /** Returns a parser that passes each operation of a body to `take`, for `batchOperationOf` or `transactionOperationOf`. */
-export function operationsParser(form: 'array' | 'lines', take: (element: unknown) => void): JsonElements {
-  return new JsonElements(form, operationLimits, take, verbatimFields)
+export function operationsParser(
+  form: 'array' | 'lines',
+  valueBytesMax: number,
+  take: (element: unknown) => void,
+): JsonElements {
+  return new JsonElements(form, operationLimits, take, { names: verbatimFields, bytesMax: valueBytesMax })
 }
 
 function fieldTableOf(names: readonly OperationName[], options: typeof allOptions): FieldTable {
@@ -169,12 +173,18 @@ function putValueOf(object: Readonly<Record<string, unknown>>, valueBytesMax: nu
   if ((value === undefined) === (value64 === undefined)) refuse('A put needs exactly one of value and value64')
   const bytes = value ?? decodeBase64(value64!)
   if (bytes === undefined) refuse('The field value64 is not base64 with padding')
-  if (bytes.length > valueBytesMax) {
-    throw new SunwiseError('VALUE_TOO_LARGE', `The value has ${bytes.length} bytes; the limit is ${valueBytesMax}`, {
-      extra: { bytesMax: valueBytesMax },
-    })
-  }
+  if (bytes.length > valueBytesMax) refuseValue(bytes.length, valueBytesMax)
   return bytes
+}
+
+function refuseValue(bytes: number, bytesMax: number): never {
+  const message = `The value has ${bytes} bytes; the limit is ${bytesMax}`
+  throw new SunwiseError('VALUE_TOO_LARGE', message, { extra: { bytesMax } })
+}
+
+function refuseOversized(op: OperationName, name: string, { bytes }: Oversized, valueBytesMax: number): never {
+  if (valueFields[op]?.includes(name)) refuseValue(bytes, valueBytesMax)
+  return refuse(`The field ${name} is too long: it has ${bytes} bytes`, name.startsWith('key') ? 'BAD_KEY' : undefined)
 }
 
 /** Returns the operand of an edit, which the router checks. */
@@ -244,6 +254,8 @@ function operationOf(element: unknown, table: FieldTable, valueBytesMax: number,
   for (const name in object) {
     if (!fields.includes(name))
       refuse(`The field ${quote(name)} is not valid in the operation ${op}${suggest(name, fields)}`)
+    const field = object[name]
+    if (field instanceof Oversized) refuseOversized(op, name, field, valueBytesMax)
   }
   const key = keyOf(object)
   if (op === 'get') return { op, key }

@@ -148,7 +148,7 @@ export function beginBatch(request: HttpRequest, segment: string, query: Readonl
     runOperations(request, operations, operations.length, batch, respond)
   }
 
-  return parsingOperations(inLines ? 'lines' : 'array', {
+  return parsingOperations(inLines ? 'lines' : 'array', valueBytesMax, {
     add,
     // Refuses the whole request and names the faulty operation.
     fault: ({ code, message, extra }) => request.failWith(code, message, 'none', { index: errors.length, ...extra }),
@@ -166,8 +166,8 @@ export function readOperations(request: NodeHttpRequest, sink: BodySink): void {
 }
 
 /** Returns a receiver that parses the body of a batch or a transaction while it arrives. */
-export function parsingOperations(form: 'array' | 'lines', sink: OperationSink): BodySink {
-  const elements = operationsParser(form, sink.add)
+export function parsingOperations(form: 'array' | 'lines', valueBytesMax: number, sink: OperationSink): BodySink {
+  const elements = operationsParser(form, valueBytesMax, sink.add)
   return {
     chunk: (bytes) => elements.feed(bytes),
     fault: sink.fault,

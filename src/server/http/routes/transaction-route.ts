@@ -110,7 +110,7 @@ export function beginTransaction(request: HttpRequest, segment: string, query: R
     // Unlike a batch, a transaction is one request to one partition, so it counts as one operation.
     runOperations<SentResult>(request, operations, 1, transact, respond, bytesMin)
   }
-  return parsingOperations('array', {
+  return parsingOperations('array', valueBytesMax, {
     add,
     fault: ({ code, message, extra }) =>
       request.failWith(code, message, 'none', { ...extra, operation: operations.length }),

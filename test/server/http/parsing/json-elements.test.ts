@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../../src/base/errors.ts'
-import { JsonElements, parseJson } from '../../../../src/server/http/parsing/json-elements.ts'
+import { tryParseJson } from '../../../../src/base/json.ts'
+import { JsonElements, parseJson, type Verbatim } from '../../../../src/server/http/parsing/json-elements.ts'
 import type { JsonLimits } from '../../../../src/server/http/parsing/json-splitter.ts'
 import { fc } from '../../../support/property.ts'
 import { scale } from '../../../tier.ts'
@@ -13,12 +14,10 @@ function cut(
   body: Buffer,
   sizes: readonly number[],
   limits = largeLimits,
+  verbatim?: Verbatim,
 ): unknown[] | SunwiseError {
   const elements: unknown[] = []
-  const splitter = new JsonElements(form, limits, (element) => {
-    elements.push(element)
-    return undefined
-  })
+  const splitter = new JsonElements(form, limits, (element) => elements.push(element), verbatim)
   try {
     for (let at = 0, iteration = 0; at < body.length; iteration++) {
       const size = sizes[iteration % sizes.length] ?? body.length
@@ -93,6 +92,33 @@ test('The array splitter accepts exactly the arrays that JSON.parse accepts', ()
     }),
     { numRuns: 5000 * scale },
   )
+})
+
+test('An element that is parsed member by member is accepted exactly if JSON.parse accepts it', () => {
+  // The value is deeper than the limit.
+  const parts = ['{', '"a"', ':', '"\\":,"', ',', '"value"', ':', '[[{"b":[1,"]"]}]]', ',', '"c"', ':', '[2]', '}']
+  const limits = { ...largeLimits, depthMax: 2 }
+  const verbatim = { names: ['value'], bytesMax: 100 }
+  const texts = parts.flatMap((part, at) =>
+    ['', ' ', '{', '}', ']', ',', ':', '"', '\\', '1', '"d"', '"d":1', '} {'].flatMap((token) =>
+      [token, token + part, part + token].map((changed) => parts.with(at, changed).join('')),
+    ),
+  )
+  for (const [index, text] of texts.entries()) {
+    const expected = tryParseJson(text)
+    for (const [form, body] of [
+      ['array', `[${text}]`],
+      ['lines', text],
+    ] as const) {
+      const found = cut(form, Buffer.from(body), [1 + (index % 50)], limits, verbatim)
+      if (found instanceof SunwiseError) assert.ok(expected === undefined || /deeper/.test(found.message), body)
+      else {
+        const element = found[0] as { value: unknown }
+        if (Buffer.isBuffer(element.value)) element.value = JSON.parse(String(element.value))
+        assert.deepEqual(found, [expected], body)
+      }
+    }
+  }
 })
 
 test('Size, depth and member count of an element are limited before parsing', () => {

@@ -164,6 +164,55 @@ testEveryPath('Only the value of an operation may exceed its limits, and must st
   assert.equal(harness.router.writes, 0)
 })
 
+test('A member that is too large to be valid is refused without being decoded or checked (slow)', async (t) => {
+  await using harness = await Harness.start({ limits: limitsFor(100_000) })
+  harness.addStrongBucket()
+  const huge = (unit: string): string => unit.repeat(Math.ceil(1_100_000 / unit.length))
+  const put = (value: string): string => `"op":"put","key":"{t}b","value":${value}`
+  const decoded = t.mock.method(Buffer.prototype, 'toString')
+  for (const [members, code] of [
+    [put(`[${huge('1,')}1]`), 'VALUE_TOO_LARGE'],
+    [put(`[${huge(`${nested(900)},`)}1]`), 'VALUE_TOO_LARGE'],
+    [put(`[${huge(' ')}]`), 'VALUE_TOO_LARGE'],
+    [put(huge('1')), 'VALUE_TOO_LARGE'],
+    [put(`"${huge('\\n')}"`), 'VALUE_TOO_LARGE'],
+    // A check of the syntax would refuse the whole body.
+    [put(`[${'1,'.repeat(50_000)}nonsense]`), 'VALUE_TOO_LARGE'],
+    [`"value64":"${huge('AAAA')}","op":"put","key":"{t}b"`, 'VALUE_TOO_LARGE'],
+    [`"op":"get","key":"${huge('k')}"`, 'BAD_KEY'],
+    [`${put('1')},"ifMatch":[${huge('"a",')}"a"]`, 'UNPROCESSABLE'],
+  ] as const) {
+    const operations = [`{${members}}`, '{"op":"put","key":"{t}a","value":[1]}']
+    const call = async (route: string, headers: typeof json, text: string): Promise<string> =>
+      String((await harness.call('POST', `/v1/${route}/strong`, { body: Buffer.from(text), headers })).body)
+    const failsAlone = new RegExp(`"code":"${code}".*"status":204`, 's')
+    decoded.mock.resetCalls()
+    assert.match(await call('batch', json, `[${operations.join()}]`), failsAlone)
+    assert.match(await call('batch', lines, operations.join('\n')), failsAlone)
+    assert.match(await call('transaction', json, `[${operations.join()}]`), new RegExp(`^{.*"code":"${code}"`))
+    let characters = 0
+    for (const { result } of decoded.mock.calls) characters += String(result).length
+    assert.ok(characters < 20_000, `${characters} characters were decoded for ${members.slice(0, 50)}`)
+  }
+})
+
+test('A value at the limit is stored, however it is escaped or spaced, and one byte more is refused (slow)', async () => {
+  const valueBytesMax = 200_000
+  await using harness = await Harness.start({ limits: limitsFor(valueBytesMax) })
+  const space = ' '.repeat(2_000_000)
+  const escaped = (text: string): string => text.replaceAll('A', '\\u0041').replaceAll('=', '\\u003d')
+  for (const memberOf of [
+    (bytes: number) => `"value":${space}[${' '.repeat(bytes - 2)}]${space}`,
+    (bytes: number) => `"value":"${escaped('A'.repeat(bytes))}"`,
+    (bytes: number) => `"value64":"${escaped(Buffer.alloc(bytes).toString('base64'))}"`,
+  ]) {
+    const puts = [valueBytesMax, valueBytesMax + 1].map((bytes) => `{"op":"put",${memberOf(bytes)},"key":"a"}`)
+    const { body } = await harness.call('POST', path, { body: `[${puts.join()}]`, headers: json })
+    const [stored, refused]: Result[] = JSON.parse(String(body))
+    assert.deepEqual([stored!.status, refused!.problem!['code']], [204, 'VALUE_TOO_LARGE'])
+  }
+})
+
 testEveryPath('An operation with a bad field fails alone and says why', async (start) => {
   await using harness = await start()
   harness.addStrongBucket()
