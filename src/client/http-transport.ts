@@ -74,7 +74,7 @@ export class HttpTransport implements Transport {
   async has(key: Key, request: GetOptions): Promise<Presence> {
     const response = this.#withEpochRecorded(await this.#read(key, `${queryOf('get', request)}&values=0`, request))
     const found = response.status === 204 ? new KeyResponse(response, 1) : foundIn(response)
-    return { hasValue: found.siblings > 0, receipt: found.receipt }
+    return { hasValue: found.siblings > 0, etag: found.etag, receipt: found.receipt }
   }
 
   #read(key: Key, query: string, request: GetOptions): Promise<HttpResponse> {

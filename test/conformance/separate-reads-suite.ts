@@ -4,14 +4,62 @@ import assert from 'node:assert/strict'
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
-import type { CallOptions, Store, StrongBucket, Transaction } from '../../src/client/api/store.ts'
+import type { SunwiseError } from '../../src/base/errors.ts'
+import type { CallOptions, ListedEntry, Store, StrongBucket, Transaction } from '../../src/client/api/store.ts'
 import { Limits } from '../../src/config.ts'
+import type { SyncReads } from '../../src/index.ts'
+import { rejectsWith } from '../support/errors.ts'
 import { patient } from '../support/wait.ts'
 
 const times = <Result>(count: number, call: () => Promise<Result>): Promise<Result[]> =>
   Promise.all(Array.from({ length: count }, call))
 const numberAt = async (strong: StrongBucket, key: string): Promise<number> =>
   (await strong.get(key))?.json<number>() ?? 0
+
+type Read = (strong: StrongBucket, key: string, store: Store) => Promise<number>
+
+const numberIn = (entry: ListedEntry | undefined): number => entry?.json<number>() ?? 0
+const local = (strong: StrongBucket): SyncReads => strong as StrongBucket & SyncReads
+
+async function firstEventOf(strong: StrongBucket, key: string, values: boolean): Promise<number> {
+  const ready = new AbortController()
+  for await (const event of strong.watch({ key, values, signal: ready.signal, onReady: () => ready.abort() }))
+    return Number(event.type === 'put')
+  return 0
+}
+
+/** Each returns 1 if the key has the value 1, and 0 if it is absent. */
+const readsOfAll: Record<string, Read> = {
+  get: numberAt,
+  'get with options': async (strong, key) => numberIn(await strong.get(key, { r: 'one', ...patient })),
+  'get of another handle': async (_, key, store) => numberIn(await store.bucket('strong').get(Buffer.from(key))),
+  has: async (strong, key) => Number(await strong.has(key)),
+  getMany: async (strong, key) => numberIn((await strong.getMany([key]))[0]),
+  batch: async (strong, key) => numberIn((await strong.batchSettled([{ op: 'get', key }]))[0].entry),
+  'transaction of a list': async (strong, key) =>
+    numberIn((await strong.transaction([], [{ op: 'get', key }]))[0].entry),
+  'transaction of a function': (strong, key) =>
+    strong.transaction(async (tx) => Number((await tx.get(key)) !== undefined)),
+  'transaction with a check': (strong, key) =>
+    strong.transaction([{ key, ifNoneMatch: '*' }], [{ op: 'get', key: `${key} other` }]).then(
+      () => 0,
+      () => 1,
+    ),
+  'update that changes nothing': async (strong, key) => numberIn(await strong.update(key, () => undefined)),
+  list: async (strong, key) => (await Array.fromAsync(strong.list({ prefix: key }))).length,
+  'list of keys': async (strong, key) =>
+    (await Array.fromAsync(strong.list({ prefix: key, gte: key, lte: key, values: false }))).length,
+  listPage: async (strong, key) => (await strong.listPage({ prefix: key })).entries.length,
+  count: (strong, key) => strong.count({ prefix: key }),
+  watch: (strong, key) => firstEventOf(strong, key, true),
+  'watch of keys': (strong, key) => firstEventOf(strong, key, false),
+}
+const readsOfLibrary: Record<string, Read> = {
+  getSync: async (strong, key) => local(strong).getSync(key)?.length ?? 0,
+  getInto: async (strong, key) => Math.max(0, local(strong).getInto(key, new Uint8Array(8))),
+}
+const readsOf = (strong: StrongBucket): [string, Read][] =>
+  Object.entries({ ...readsOfAll, ...('getSync' in strong && readsOfLibrary) })
 
 /** Returns a function that runs its task in the present context, as another request of the application would. */
 const outside = (): (<Result>(task: () => Result) => Result) => AsyncLocalStorage.snapshot()
@@ -21,23 +69,88 @@ export function separateReadsSuite(name: string, open: () => Store): void {
     test(`${name}: a transaction function ${title}`, () => run(open().bucket('strong'), open()))
   }
 
-  /** Runs a transaction whose key another request increments after each read, and returns the number of runs. */
-  async function runsAgainstWriter(
-    strong: StrongBucket,
-    key: string,
-    write: (tx: Transaction) => unknown,
-    options: CallOptions = patient,
-  ): Promise<number> {
+  separateTest('runs again if a key has changed since any kind of separate read (slow)', async (strong, store) => {
     const asOther = outside()
-    let runs = 0
+    for (const [kind, read] of readsOf(strong)) {
+      const key = `{separate by ${kind}}.`
+      for (const [change, expected] of [
+        [() => strong.put(key, 1), 1],
+        [() => strong.delete(key), 0],
+      ] as const) {
+        await (expected === 1 ? strong.delete(key) : strong.put(key, 1))
+        let runs = 0
+        await strong.transaction(async (tx) => {
+          const seen = await read(strong, key, store)
+          if (++runs === 1) await asOther<Promise<unknown>>(change)
+          tx.put(key, { seen })
+        }, patient)
+        assert.deepEqual([runs, (await strong.get(key))!.json()], [2, { seen: expected }], kind)
+      }
+    }
+  })
+
+  separateTest(
+    'runs once without a conflict, unless its read tells nothing about the key (slow)',
+    async (strong, store) => {
+      for (const [kind, read] of readsOf(strong)) {
+        const key = `{separate alone ${kind}}.`
+        let runs = 0
+        // The key is absent for the first call, and present for the second.
+        for (const _ of [1, 2])
+          await strong.transaction((tx) => read(strong, key, store).then(() => tx.put(key, ++runs)), patient)
+        assert.equal(runs, /count|check|update/.test(kind) ? 4 : 2, kind)
+      }
+    },
+  )
+
+  separateTest('may write a key that its list has not reached', async (strong) => {
+    await strong.batch(['a', 'b'].map((name) => ({ op: 'put', key: `unreached ${name}`, value: 1 })))
     await strong.transaction(async (tx) => {
-      runs++
-      await strong.get(key)
-      await asOther(() => strong.increment(key))
-      await write(tx)
-    }, options)
-    return runs
-  }
+      await strong.listPage({ prefix: 'unreached ', limit: 1 })
+      tx.put('unreached b', 2)
+    }, patient)
+    assert.equal(await numberAt(strong, 'unreached b'), 2)
+  })
+
+  separateTest('redeems a voucher once that it checks with has', async (strong) => {
+    await strong.put('voucher', 1)
+    const redeem = async (tx: Transaction): Promise<boolean> => {
+      const isValid = await strong.has('voucher')
+      if (isValid) tx.delete('voucher')
+      return isValid
+    }
+    assert.equal((await times(20, () => strong.transaction(redeem, patient))).filter(Boolean).length, 1)
+  })
+
+  separateTest('loses no change with a signal, a short limit or an enclosing call (slow)', async (strong) => {
+    const add = (key: string, options: CallOptions): Promise<void> =>
+      strong.transaction(async (tx) => tx.put(key, await delay(20, (await numberAt(strong, key)) + 1)), options)
+    const { signal } = new AbortController()
+    await Promise.all([
+      times(15, () => add('separate signal', { ...patient, signal })),
+      times(15, () => strong.transaction(() => add('separate inner', patient), { ...patient, signal })),
+    ])
+    assert.deepEqual([await numberAt(strong, 'separate signal'), await numberAt(strong, 'separate inner')], [15, 15])
+
+    const outcomes = await times(30, () =>
+      add('separate short', { timeoutMs: 300 }).then(
+        () => 'stored',
+        ({ outcome }: SunwiseError) => outcome,
+      ),
+    )
+    const countOf = (outcome: string): number => outcomes.filter((each) => each === outcome).length
+    const total = await numberAt(strong, 'separate short')
+    assert.ok(
+      countOf('none') > 0 && total >= countOf('stored') && total <= 30 - countOf('none'),
+      `${total}: ${outcomes}`,
+    )
+  })
+
+  test(`${name}: updates that read their key separately lose no change`, async () => {
+    const [strong, key] = [open().bucket('strong'), 'separate update']
+    await times(20, () => strong.update(key, async () => (await numberAt(strong, key)) + 1, patient))
+    assert.equal(await numberAt(strong, key), 20)
+  })
 
   separateTest('that writes what it has read separately loses no change (slow)', async (strong, store) => {
     const reads: Record<string, (key: string, tx: Transaction) => Promise<number>> = {
@@ -123,45 +236,48 @@ export function separateReadsSuite(name: string, open: () => Store): void {
     assert.equal(await numberAt(strong, keys.at(-1)!), 1)
   })
 
-  separateTest('commits after a bounded number of runs if the key is written constantly (slow)', async (strong) => {
-    const key = 'separate busy'
-    const put = (tx: Transaction): void => tx.put(key, -1)
-    assert.equal(await runsAgainstWriter(strong, key, (tx) => tx.increment(key, 100)), 2)
-    assert.equal(await numberAt(strong, key), 102)
-    const { signal } = new AbortController()
-    assert.ok((await runsAgainstWriter(strong, key, put, { ...patient, signal })) <= 3)
-    const slowPut = (tx: Transaction): Promise<void> => delay(500).then(() => put(tx))
-    assert.equal(await runsAgainstWriter(strong, key, slowPut, { ...patient, signal }), 1)
-    assert.equal(await runsAgainstWriter(strong, key, put, { timeoutMs: 600_000 }), 16)
-    assert.equal(await numberAt(strong, key), -1)
-  })
-
-  separateTest('ends its check in time for a short signal, and for an enclosing call (slow)', async (strong) => {
-    // One after another, 100 of these would need ten seconds.
-    const inner = (options?: CallOptions): Promise<void> =>
-      strong.transaction(async (tx) => {
-        await strong.get('separate inner')
-        await delay(100)
-        tx.put('separate inner', 1)
-      }, options)
-    let outers = 0
-    await times(100, () => strong.transaction(() => inner()))
-    await times(100, () => strong.update(`separate outer ${outers++}`, () => inner(), { timeoutMs: 4000 }))
+  separateTest('checks its read in every run, also for an increment', async (strong) => {
+    const [key, asOther] = ['separate busy', outside()]
     let runs = 0
-    const { signal } = new AbortController()
-    const slow = (tx: Transaction) =>
-      strong.get('separate short').then(() => delay(250, tx.put('separate short', ++runs)))
-    await times(3, () => strong.transaction(slow, { signal }))
-    assert.equal(runs, 3)
+    await strong.transaction(async (tx) => {
+      await strong.get(key)
+      if (++runs < 5) await asOther(() => strong.increment(key))
+      tx.increment(key, 100)
+    }, patient)
+    assert.deepEqual([runs, await numberAt(strong, key)], [5, 104])
   })
 
-  separateTest('commits without the check after half of its time limit (slow)', async (strong) => {
-    const key = 'separate slow'
-    const slowPut = (tx: Transaction): Promise<void> => delay(600).then(() => tx.put(key, -1))
-    assert.ok((await runsAgainstWriter(strong, key, slowPut, { timeoutMs: 3000 })) <= 3)
-    // One after another, these would need twice their time limit.
-    const readAndPut = (tx: Transaction): Promise<void> => strong.get(key).then(() => slowPut(tx))
-    await times(10, () => strong.transaction(readAndPut, { timeoutMs: 3000 }))
-    assert.equal(await numberAt(strong, key), -1)
+  separateTest('that never wins fails with an error that names its separate read (slow)', async (strong) => {
+    const [key, asOther] = ['separate lost', outside()]
+    const lose = (options: CallOptions, onRepeat?: () => void): Promise<void> => {
+      let runs = 0
+      return strong.transaction(async (tx) => {
+        if (++runs > 1) onRepeat?.()
+        await strong.has(key)
+        await asOther(() => strong.increment(key))
+        tx.put(key, -1)
+      }, options)
+    }
+    const message = /'separate lost' after a separate read with has/
+    const controller = new AbortController()
+    await rejectsWith(
+      lose({ ...patient, signal: controller.signal }, () => controller.abort()),
+      'ABORTED',
+      'none',
+      message,
+    )
+    await assert.rejects(lose({ timeoutMs: 1000 }), { code: /^(PRECONDITION_FAILED|TIMEOUT)$/, message })
+    assert.ok((await numberAt(strong, key)) > 0)
+  })
+
+  separateTest('lets an update of its key pass while it has its turn', async (strong) => {
+    const [key, asOther] = ['separate held', outside()]
+    let runs = 0
+    await strong.transaction(async (tx) => {
+      const seen = await numberAt(strong, key)
+      if (++runs < 3) await asOther(() => strong.update<number>(key, (old = 0) => old + 1, patient))
+      tx.put(key, seen + 10)
+    }, patient)
+    assert.deepEqual([runs, await numberAt(strong, key)], [3, 12])
   })
 }

@@ -37,7 +37,13 @@ import {
   refuseGenerator,
 } from './option-checks.ts'
 import type { CallLimits } from './read-modify-write/retried-call.ts'
-import { type BucketOfStore, SeparateCalls } from './read-modify-write/separate-calls.ts'
+import {
+  type BucketOfStore,
+  isLeftOut,
+  type ReadTest,
+  type SeparateCall,
+  SeparateCalls,
+} from './read-modify-write/separate-calls.ts'
 import { runTransaction } from './read-modify-write/transactions.ts'
 import { KeyTurn } from './read-modify-write/turns.ts'
 import type { UpdateRequest, Updates } from './read-modify-write/updates.ts'
@@ -129,6 +135,13 @@ export type StoreState<Own extends Transport = Transport> = {
   readonly queues: StoreQueues
 }
 
+/** Returns what identifies a bucket to the functions that call it separately. */
+export const identityOf = (store: StoreState, name: string): BucketOfStore => ({
+  store,
+  name,
+  presenceOf: (key) => store.transportOf(name).has(key, noOptions),
+})
+
 /** `getMany` is a batch that takes the options of `get`. */
 type BatchCopy = WithAll<BatchOptions, CallOption<'batch' | 'get'>, 'timeoutMs'>
 type PutCopy = WithAll<WriteRequest, CallOption<'batch'> & CallOption<'put'>, 'timeoutMs'>
@@ -154,7 +167,7 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     optionsOf.bucket.check(options)
     this.name = name
     this.#store = store
-    this.#identity = { store, name }
+    this.#identity = identityOf(store, name)
     this.#options = { ...options }
     const { queues, timeoutMs } = store
     const own = options[ownQueues]
@@ -167,11 +180,11 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     try {
       if (options !== noOptions) optionsOf.get.check(options)
       const own = ownKeyOf(key)
-      const runs = SeparateCalls.around(this.#identity)
-      if (options.onDegraded === undefined && this.#schema === undefined && runs.length === 0) {
+      const separate = this.#separate('get')
+      if (options.onDegraded === undefined && this.#schema === undefined && separate === undefined) {
         return this.#transport.get(own, options, entryOf) as Promise<Entry<Content> | undefined>
       }
-      return this.#getChecked(own, options, runs) as Promise<Entry<Content> | undefined>
+      return this.#getChecked(own, options, separate) as Promise<Entry<Content> | undefined>
     } catch (error) {
       return Promise.reject(error)
     }
@@ -181,11 +194,10 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     if (this.#needsTrace()) return this.#traced('has', [key, options])
     optionsOf.get.check(options)
     const report = degradedReporterOf(options)
-    const [own, runs] = [ownKeyOf(key), SeparateCalls.around(this.#identity)]
+    const [own, separate] = [ownKeyOf(key), this.#separate('has')]
     const presence = await this.#transport.has(own, options)
     report(presence)
-    // The response has no version for a key with a value.
-    if (!presence.hasValue) for (const run of runs) run.recordRead(own, { values: [], etag: undefined })
+    separate?.recordPresence(own, presence.hasValue, presence.etag)
     return presence.hasValue
   }
 
@@ -197,7 +209,7 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     optionsOf.get.check(options)
     if (!Array.isArray(keys)) throw new SunwiseError('BAD_REQUEST', 'The keys of getMany are not an array')
     const getAt = (index: number) => new StoreOperation('get', ownKeyOf(keys[index]!), undefined, noOptions)
-    const entries = await this.#runBatch(this.#transport, keys.length, getAt, options, (result, key) => {
+    const entries = await this.#runBatch('getMany', this.#transport, keys.length, getAt, options, (result, key) => {
       if ('error' in result) throw result.error
       return entryOf(result.response as FoundValues, key)
     })
@@ -333,7 +345,7 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
       andThen(this.#checkedOperations(operations, options), (checked) => {
         const limits = { ...options, needsAllResults }
         const operationAt = (index: number, isDelayed?: boolean) => operationOf(checked[index]!, isDelayed)
-        return this.#runBatch(transport, checked.length, operationAt, limits, resultOfOperation)
+        return this.#runBatch('batch', transport, checked.length, operationAt, limits, resultOfOperation)
       }),
     )
     if (this.#schema === undefined) return results
@@ -365,10 +377,9 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
   #transactFunction(decide: (transaction: Transaction) => unknown, given: CallOptions = noOptions): Promise<unknown> {
     checkFunctionOptions(given)
     const [options, schema] = [ownOptionsOf(given), this.#schema]
-    const [bucket, queues] = [this.#identity, this.#store.updates]
-    const turn = new KeyTurn(queues.turns, this.name)
+    const [bucket, turn] = [this.#identity, new KeyTurn(this.#store.updates.turns, this.name)]
     return this.#transport.inSteps(options, (steps) =>
-      runTransaction({ limits: this.#limitsOf(options), bucket, queues, decide, options, schema, steps, turn }),
+      runTransaction({ limits: this.#limitsOf(options), bucket, decide, options, schema, steps, turn }),
     )
   }
 
@@ -409,7 +420,7 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
       const deleteAt = (index: number) => new StoreOperation('delete', keys[index]!.key, undefined, noOptions)
       const limits = { ...options, ...time.forRequest() }
       const errors: SunwiseError[] = []
-      for (const result of await this.#runBatch(transport, keys.length, deleteAt, limits, unchanged)) {
+      for (const result of await this.#runBatch('clear', transport, keys.length, deleteAt, limits, unchanged)) {
         if ('error' in result) errors.push(result.error)
       }
       // The count ignores `existed`, which is false if the client has repeated a delete that had
@@ -434,8 +445,11 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     if (this.#needsTrace()) return yield* this.#tracedLoop('list', (copy) => copy.list(options))
     optionsOf.list.check(options)
     const pages = new ListPages(this.#transport, options)
+    const separate = this.#separate('list')
+    separate?.recordRange(options, isLeftOut)
     while (pages.hasMore) {
-      for (const listed of await pages.next(new TimeLimit(options.timeoutMs))) yield this.#listed(listed, options)
+      for (const listed of await pages.next(new TimeLimit(options.timeoutMs)))
+        yield this.#listed(listed, options, separate)
     }
   }
 
@@ -451,14 +465,17 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     const limit = Math.min(keysMaxOf(options), Limits.listLimitDefault)
     const pages = new ListPages({ list: this.#transport.listInOneTurn() }, { ...options, limit }, cursor)
     const { timeoutMs = this.#transport.timeoutMs } = options
+    const separate = this.#separate('listPage')
+    separate?.recordRange(options, isLeftOut)
     const keys = await pages.collect(new TimeLimit(timeoutMs, Limits.timeoutMsDefault))
-    const entries = await mapInOrder(keys, (listed) => this.#listed(listed, options))
+    const entries = await mapInOrder(keys, (listed) => this.#listed(listed, options, separate))
     return { entries, cursor: textOfContext(pages.cursor) }
   }
 
   async count(options: CountOptions = {}): Promise<number> {
     if (this.#needsTrace()) return this.#traced('count', [options])
     optionsOf.count.check(options)
+    this.#separate('count')?.recordRange(options)
     return await this.#transport.keepOpen((transport) =>
       new ListPages(transport, { ...options, values: false }).count(options.timeoutMs),
     )
@@ -494,7 +511,13 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     return copy
   }
 
-  #listed({ key, response }: Page['keys'][number], limits: CallOptions): MaybePromise<ListedKey> {
+  #listed(
+    { key, response }: Page['keys'][number],
+    limits: CallOptions,
+    separate: SeparateCall | undefined,
+  ): MaybePromise<ListedKey> {
+    if (response === undefined) separate?.recordUnversionedRead(key, isPresent)
+    else separate?.recordRead(key, response)
     // Copies the key, so that an application that keeps it does not keep the whole page.
     return response === undefined ? new KeyResult(copyOf(key)) : this.#checked(listedEntryOf(response, key), limits)
   }
@@ -503,7 +526,11 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
   watch(options?: WatchOptions): AsyncGenerator<WatchEvent<Content>, void, undefined>
   async *watch(options: WatchOptions = {}): AsyncGenerator<KeyEvent, void, undefined> {
     if (this.#needsTrace()) return yield* this.#tracedLoop('watch', (copy) => copy.watch(options))
-    for await (const { key, siblings, isDegraded, found } of changesOf(this.#transport, options)) {
+    for await (const { key, siblings, isDegraded, found } of changesOf(
+      this.#transport,
+      options,
+      this.#separate('watch'),
+    )) {
       const entry = await this.#checked(found && entryOf(found, key), noOptions)
       yield new WatchResult(key, siblings > 0 ? 'put' : 'delete', isDegraded, entry)
     }
@@ -548,23 +575,19 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     request: WriteRequest,
     resultOf: (response: TransportWriteResponse) => Result,
   ): Promise<Result> {
-    this.#recordWrite(key)
+    this.#separate(op)?.recordWrite(key)
     return this.#transport.write(op, key, value, request, resultOf)
   }
 
-  /** Tells the transaction functions that make this call that they write `key` separately. */
-  #recordWrite(key: Key): void {
-    for (const run of SeparateCalls.around(this.#identity)) run.recordWrite(key)
-  }
-
-  #recordWrites(operations: readonly OperationOrCheck[]): void {
-    for (const { op, key } of operations) if (op !== 'get' && op !== 'check') this.#recordWrite(key)
+  /** Returns undefined unless the function of a transaction or an update makes the call that starts now. */
+  #separate(method: string): SeparateCall | undefined {
+    return SeparateCalls.around(this.#identity, method)
   }
 
   #put(key: Key, value: Value, options: PutOptions, transport = this.#transport): Promise<PutResult> {
     const bytes = encodeValue(value)
     const request = writeRequestOf(options, contentTypeOf(value))
-    this.#recordWrite(key)
+    this.#separate('put')?.recordWrite(key)
     return transport.write('put', key, bytes, request, writtenOf) as Promise<PutResult>
   }
 
@@ -587,20 +610,22 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     const idempotencyKey = checkIdempotencyKey(options.idempotencyKey)
     const request: WithAll<TransactionRequest, CallOption<'transaction'>> = { timeoutMs, signal, idempotencyKey }
     const sent = parts.map(({ operation }) => operation)
-    this.#recordWrites(sent)
+    const separate = this.#separate('transaction')
+    separate?.recordRequest(sent)
     const results = await transport.transaction(sent, request).catch((error: unknown) => {
       throw error instanceof SunwiseError ? errorOfTransaction(error, parts) : error
     })
+    separate?.recordReads(sent, results)
     return results.flatMap((result, index) =>
       result.op === 'check' ? [] : resultOfOperation(result, sent[index]!.key),
     )
   }
 
-  async #getChecked(key: Key, options: GetOptions, runs: readonly SeparateCalls[]): Promise<Entry | undefined> {
+  async #getChecked(key: Key, options: GetOptions, separate: SeparateCall | undefined): Promise<Entry | undefined> {
     const report = degradedReporterOf(options)
     const found = await this.#transport.get(key, options, unchanged)
     report(found)
-    for (const run of runs) run.recordRead(key, found)
+    separate?.recordRead(key, found)
     return this.#checked(entryOf(found, key), options)
   }
 
@@ -614,23 +639,25 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     const limits = this.#limitsOf(options)
     const [own, ownOptions, schema] = [ownKeyOf(key), ownOptionsOf(options), this.#schema]
     let mayHaveWritten = false
+    const separate = this.#separate(method)?.recordWrite(own)
     // `andThen` also turns a query builder into a promise. Some run their query at each call of `then`.
     const decide = (contents: Content[]): unknown =>
-      andThen(change(contents), (value) => refuseGenerator(method, value))
+      andThen(change(contents), (value) => {
+        mayHaveWritten = value !== undefined
+        return refuseGenerator(method, value)
+      })
     const next = (values: readonly StoredValue[]): unknown => {
       if (schema === undefined) return decide(values.map(({ content }) => content as Content))
       const contents = mapInOrder(values, (value) => schema.checkRead(own, value, ownOptions))
       return andThen(andThen(contents as MaybePromise<Content[]>, decide), (value) => {
-        mayHaveWritten = value !== undefined
         return value === undefined || value === null ? value : schema.checkUpdate(own, value, ownOptions, values)
       })
     }
-    this.#recordWrite(own)
     const caller = new AsyncResource('sunwise.update')
     const changed = this.#transport.update(own, ownOptions, (steps) =>
       this.#store.updates.run({
         limits,
-        bucketName: this.name,
+        bucket: this.#identity,
         steps,
         report,
         key: own,
@@ -641,6 +668,13 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
         options: ownOptions,
       }),
     )
+    if (separate !== undefined) {
+      // A call that has left the key unchanged was only a read.
+      const onEnd = (): void => {
+        separate.isWrite = mayHaveWritten
+      }
+      changed.then(onEnd, onEnd)
+    }
     if (schema === undefined) return changed as Promise<Entry<Content> | undefined>
     return changed.then(async (entry) => {
       try {
@@ -656,6 +690,7 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
   }
 
   #runBatch<Result>(
+    method: string,
     transport: QueuedTransport,
     length: number,
     operationAt: BatchSource['operationAt'],
@@ -665,28 +700,30 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
     const { r, w, durability, timeoutMs, signal, needsAllResults = false } = options
     if (timeoutMs !== undefined) checkTimeout(timeoutMs)
     const report = degradedReporterOf(options)
+    const separate = this.#separate(method)
     const source: BatchSource = {
       length,
       operationAt,
       send: (operations, limit) => {
-        this.#recordWrites(operations)
+        separate?.recordRequest(operations)
         return transport.batch(operations, { r, w, durability, signal, ...limit } satisfies BatchCopy)
       },
       sendAlone: async ({ key, value, write }, limit) => {
         const request = { ...write, w, durability, signal, ...limit } satisfies PutCopy
-        this.#recordWrite(key)
+        separate?.recordWrite(key)
         return { op: 'put', response: await transport.write('put', key, value, request, unchanged) }
       },
     }
-    const runs = SeparateCalls.around(this.#identity)
     const reported = (result: OperationResult, key: Key): Result => {
       if ('response' in result) report(result.response)
-      if ('response' in result && result.op === 'get') for (const run of runs) run.recordRead(key, result.response)
+      if ('response' in result && result.op === 'get') separate?.recordRead(key, result.response)
       return resultOf(result, key)
     }
     return new LongBatch(source, { timeoutMs, idleMsMax: transport.timeoutMs, needsAllResults }, reported).run()
   }
 }
+
+const isPresent: ReadTest = ({ values }) => values.length > 0
 
 const totalOf = ({ value }: TransportWriteResponse): number => Number(String.fromCharCode(...value!))
 

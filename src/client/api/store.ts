@@ -314,10 +314,10 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
    * apply together, and only if all that it has read is unchanged, including keys that were absent.
    * Otherwise the function runs again. It needs a strong bucket, and takes at most 256 keys.
    *
-   * Read through `transaction`, write through it, and await everything. A function that writes a key
-   * that it has read with a separate call may run until its time limit, and repeats that write.
-   * If it writes a key that it has read with a separate `get` or `getMany`, the commit checks that
-   * version too, but only for up to 16 runs and half of the time limit.
+   * Read through `transaction`, write through it, and await everything. A separate write of a key
+   * that `transaction` has read makes the function run until its time limit, and each run repeats it.
+   * If the function reads a key from the bucket itself, and then writes it through `transaction`,
+   * the commit checks that read too.
    *
    * The function sees one consistent state, and its own writes. It can run several times, so it
    * should have no other effects. If it throws, the call rejects with that error and changes nothing.
@@ -338,7 +338,8 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
    *
    * @throws NEEDS_STRONG_BUCKET in any other kind of bucket
    * @throws CROSS_SLOT if two keys have different tags
-   * @throws REQUEST_TOO_LARGE if it uses more than 256 keys, or writes more than 4 MiB
+   * @throws REQUEST_TOO_LARGE if it uses more than 256 keys, writes more than 4 MiB, or writes
+   *   after it has read more than 100,000 keys with separate calls
    * @throws RESPONSE_LIMIT if the values that it reads at once exceed 8 MiB
    * @throws INTEGER_OVERFLOW if it writes a number to which two stored integers were rounded
    * @throws BAD_REQUEST if the function returns before its work with `transaction` has ended, or

@@ -112,7 +112,7 @@ export type StreamEvent =
   | { readonly type: 'reset' }
   | { readonly type: 'ready'; readonly isDegraded: boolean }
 
-export type Presence = { readonly hasValue: boolean; readonly receipt: Receipt }
+export type Presence = { readonly hasValue: boolean; readonly etag: string | undefined; readonly receipt: Receipt }
 
 /** The requests of one bucket. */
 export interface Transport {

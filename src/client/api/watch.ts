@@ -4,7 +4,8 @@ import { checkSignal } from '../../base/option-validator.ts'
 import type { CallOption, WithAll } from '../../model/request-options.ts'
 import { dateNow, performance, sleep } from '../../os/real-time.ts'
 import { degradedReporterOf, optionsOf } from './option-checks.ts'
-import type { WatchOptions } from './store.ts'
+import { isLeftOut, type SeparateCall } from './read-modify-write/separate-calls.ts'
+import type { KeyRange, WatchOptions } from './store.ts'
 import { keyToOwnBytes, rangeToOwnBytes } from './to-bytes.ts'
 import type { KeyChange, StreamEvent, Transport, WatchRequest } from './transport.ts'
 import { WatchRetries, watchTimeoutMsDefault } from './watch-retries.ts'
@@ -30,8 +31,13 @@ const isDegraded = (event: StreamEvent): boolean => event.type !== 'reset' && ev
 export async function* changesOf(
   transport: Transport,
   options: WatchOptions,
+  separate?: SeparateCall,
 ): AsyncGenerator<KeyChange, void, undefined> {
   const request = requestOf(options)
+  separate?.recordRange(
+    request.key === undefined ? (request as KeyRange) : { gte: request.key, lte: request.key },
+    isLeftOut,
+  )
   const { signal } = options
   const reportIfDegraded = degradedReporterOf(options)
   const keys = new WatchedKeys(request.key)
@@ -49,6 +55,8 @@ export async function* changesOf(
         isInApplication = true
         reportIfDegraded({ receipt: { degraded: isDegraded(event) } })
         for (const change of keys.take(event, dateNow())) {
+          if (change.found === undefined) separate?.recordPresence(change.key, change.siblings > 0, change.etag)
+          else separate?.recordRead(change.key, change.found)
           yield change
           if (signal?.aborted) return
         }

@@ -1,12 +1,15 @@
 /** A bucket of an embedded store. It adds the reads on the calling thread to the common calls. */
 
+import { hash } from 'node:crypto'
 import { SunwiseError } from '../../base/errors.ts'
-import { StoreBucket, type StoreState } from '../../client/api/bucket.ts'
+import { identityOf, StoreBucket, type StoreState } from '../../client/api/bucket.ts'
+import { type BucketOfStore, type ReadTest, SeparateCalls } from '../../client/api/read-modify-write/separate-calls.ts'
 import type { BucketOptions, InputOf, Key } from '../../client/api/store.ts'
 import { type BytesLike, bufferToBytes } from '../../client/api/to-bytes.ts'
 import { isTracing, newTrace, recordAttempts, traceSync } from '../../client/api/tracing.ts'
 import { Limits } from '../../config.ts'
 import type { ResolvedBucket } from '../../model/requests.ts'
+import { isCollectionType } from '../../model/versions/collection-format.ts'
 import { Operation } from '../../server/client-counters.ts'
 import { borrowedKeyBytes } from './borrowed-key.ts'
 import type { EmbeddedStore } from './embedded-store.ts'
@@ -19,6 +22,7 @@ const notTimed = -1
 export class LocalBucket<Content = unknown, Input = InputOf<Content>> extends StoreBucket<Content, Input> {
   readonly #embedded: EmbeddedStore
   readonly #transport: LocalTransport
+  readonly #identity: BucketOfStore
 
   /** @internal Use `open` and `bucket` instead. */
   constructor(store: StoreState<LocalTransport>, name: string, options?: BucketOptions) {
@@ -26,6 +30,7 @@ export class LocalBucket<Content = unknown, Input = InputOf<Content>> extends St
     super(store, name, options, transport)
     this.#embedded = transport.embedded
     this.#transport = transport
+    this.#identity = identityOf(store, name)
   }
 
   /**
@@ -47,6 +52,7 @@ export class LocalBucket<Content = unknown, Input = InputOf<Content>> extends St
     checkKeyBytes(bytes)
     const value = this.#embedded.parts.reads.get(bucket, keyBytes, bytes)
     this.#count(bucket, keyBytes, bytes, value === undefined ? 0 : value.length)
+    SeparateCalls.around(this.#identity, 'getSync')?.recordUnversionedRead(key, confirmOf(value?.length ?? -1, value))
     return value
   }
 
@@ -68,6 +74,10 @@ export class LocalBucket<Content = unknown, Input = InputOf<Content>> extends St
     checkKeyBytes(bytes)
     const length = this.#embedded.parts.reads.getInto(bucket, keyBytes, bytes, target)
     this.#count(bucket, keyBytes, bytes, Math.max(0, length))
+    SeparateCalls.around(this.#identity, 'getInto')?.recordUnversionedRead(
+      key,
+      length < 0 ? confirmOf(length === -1 ? -1 : -2 - length) : confirmOf(length, target.subarray(0, length)),
+    )
     return length
   }
 
@@ -80,6 +90,17 @@ export class LocalBucket<Content = unknown, Input = InputOf<Content>> extends St
   #count(bucket: ResolvedBucket, key: Uint8Array, keyBytes: number, valueBytes: number): void {
     const { counters, recordedCall } = this.#embedded
     counters.request(Operation.get, 200, notTimed, valueBytes, recordedCall.ofRead(bucket, key, keyBytes))
+  }
+}
+
+/** Returns the test whether a key has a value of this `length`, or none for -1, and these `bytes` if they were read. */
+function confirmOf(length: number, bytes?: Uint8Array): ReadTest {
+  const digest = bytes && hash('sha256', bytes)
+  return ({ values: [current] }) => {
+    if (current === undefined) return length === -1
+    // A synchronous read returns a collection of Redis in another form than `get` does.
+    if (isCollectionType(current.contentType)) return undefined
+    return current.value.length === length && (digest === undefined || digest === hash('sha256', current.value))
   }
 }
 

@@ -97,7 +97,7 @@ export class LocalTransport implements Transport {
   }
 
   has(key: Key, request: GetOptions): Promise<Presence> {
-    return Promise.resolve(this.get(key, request, ({ values, receipt }) => ({ hasValue: values.length > 0, receipt })))
+    return Promise.resolve(this.get(key, request, presenceIn))
   }
 
   write<Result>(
@@ -262,6 +262,25 @@ export class LocalTransport implements Transport {
     return limited
   }
 }
+
+/** The ETag is computed only on demand. */
+class FoundPresence implements Presence {
+  readonly hasValue: boolean
+  readonly receipt: Presence['receipt']
+  readonly #found: FoundValues
+
+  constructor(found: FoundValues) {
+    this.hasValue = found.values.length > 0
+    this.receipt = found.receipt
+    this.#found = found
+  }
+
+  get etag(): string | undefined {
+    return this.#found.etag
+  }
+}
+
+const presenceIn = (found: FoundValues): Presence => new FoundPresence(found)
 
 const timeoutOf = ({ timeoutMs, defaultMs }: RequestLimits): number | undefined => timeoutMs ?? defaultMs
 

@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
-import type { Store, StrongBucket } from '../../../src/client/api/store.ts'
+import type { Store, StrongBucket, Transaction } from '../../../src/client/api/store.ts'
 import { connect } from '../../../src/client/connect.ts'
-import { open } from '../../../src/index.ts'
+import { open, type SyncReads } from '../../../src/index.ts'
 import { succeed, sunwise } from '../../cli/run-command.ts'
 import { conditionsSuite } from '../../conformance/conditions-suite.ts'
 import { countSuite } from '../../conformance/count-suite.ts'
@@ -22,7 +22,9 @@ import { typedSuite } from '../../conformance/typed-suite.ts'
 import { updateSuite } from '../../conformance/update-suite.ts'
 import { watchSuite } from '../../conformance/watch-suite.ts'
 import { problemOf, ServerProcess } from '../../process/server-process.ts'
+import { rejectsWith } from '../../support/errors.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
+import { patient } from '../../support/wait.ts'
 
 const root = temporaryDirectory()
 let embedded: Store
@@ -80,10 +82,28 @@ test('Transaction functions of four clients that read a key separately lose no c
   const clients = Array.from({ length: 4 }, connected)
   const add = (strong: StrongBucket): Promise<void> =>
     strong.transaction(async (tx) => tx.put('four', ((await strong.get('four'))?.json<number>() ?? 0) + 1))
-  // A call gets to its last run only after conflicts with 14 other commits, and there are just 12.
-  await Promise.all(clients.flatMap((each) => Array.from({ length: 4 }, () => add(each.bucket('strong')))))
+  await Promise.all(clients.flatMap((each) => Array.from({ length: 10 }, () => add(each.bucket('strong')))))
   await Promise.all(clients.map((each) => each.close()))
-  assert.equal((await client.bucket('strong').get('four'))?.content, 16)
+  assert.equal((await client.bucket('strong').get('four'))?.content, 40)
+})
+
+test('A transaction checks what its function has read through another client of the same store', async () => {
+  await using other = connected()
+  const add = async (tx: Transaction): Promise<void> =>
+    tx.put('other client', ((await other.bucket('strong').get('other client'))?.json<number>() ?? 0) + 1)
+  await Promise.all(Array.from({ length: 5 }, () => client.bucket('strong').transaction(add)))
+  assert.equal((await client.bucket('strong').get('other client'))?.content, 5)
+})
+
+test('A transaction fails if its function writes after more separate reads than it can check (slow)', async () => {
+  const strong = embedded.bucket('strong') as StrongBucket & SyncReads
+  const readMany = (): void => {
+    for (let index = 0; index <= 100_000; index++) strong.getSync(`many ${index}`)
+  }
+  await strong.transaction(readMany, patient)
+  const write = strong.transaction((tx) => tx.put('many 100000', String(readMany())), patient)
+  await rejectsWith(write, 'REQUEST_TOO_LARGE', 'none', /separate reads/)
+  assert.equal(await strong.has('many 100000'), false)
 })
 
 test('A transaction does not check what its function has read from another store', async () => {

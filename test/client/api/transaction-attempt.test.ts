@@ -4,7 +4,7 @@ import { SunwiseError } from '../../../src/base/errors.ts'
 import { LongIntegers } from '../../../src/client/api/long-integers.ts'
 import { Prefetcher } from '../../../src/client/api/read-modify-write/prefetcher.ts'
 import type { RetriedCall } from '../../../src/client/api/read-modify-write/retried-call.ts'
-import { SeparateCalls } from '../../../src/client/api/read-modify-write/separate-calls.ts'
+import { type BucketOfStore, SeparateCalls } from '../../../src/client/api/read-modify-write/separate-calls.ts'
 import { TransactionAttempt } from '../../../src/client/api/read-modify-write/transaction-attempt.ts'
 
 test('A commit has succeeded if its repeat finds that the first response was too large to store', async () => {
@@ -13,7 +13,7 @@ test('A commit has succeeded if its repeat finds that the first response was too
     const attempt = new TransactionAttempt({
       call: {} as RetriedCall,
       prefetcher: new Prefetcher(),
-      separate: new SeparateCalls({ store: {}, name: 'strong' }, integers),
+      separate: new SeparateCalls({ store: {}, name: 'strong' } as BucketOfStore, integers),
       integers,
       schema: undefined,
       options: {},

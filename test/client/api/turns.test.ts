@@ -48,3 +48,11 @@ test('A key has the same id as a string and as bytes, and different keys have di
     assert.equal(idOfKey('b', bytes), idOfKey('b', key))
   }
 })
+
+test('Only calls that have read a key separately wait for a call that has done so', () => {
+  const queues = new TurnQueues()
+  const [reader, next, update] = [1, 2, 3].map(() => new KeyTurn(queues, 'strong')) as [KeyTurn, KeyTurn, KeyTurn]
+  assert.deepEqual([reader.claim([], ['a']), next.claim([], ['a']), update.claim(['a'])], [true, false, true])
+  reader.leave()
+  assert.equal(next.wait, undefined)
+})

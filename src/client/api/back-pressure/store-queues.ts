@@ -95,8 +95,8 @@ export class StoreQueues implements QueueGroup {
   }
 
   /**
-   * Call this before a call starts. While `close` waits for a transaction, its function may still
-   * make calls, because it may have to run again. @throws CLOSED
+   * Call this before a call starts. While `close` waits for a transaction or an update, its function
+   * may still make calls, because it may have to run again. @throws CLOSED
    */
   checkOpen(): void {
     if (this.#isClosed && !(this.longCalls > 0 && SeparateCalls.isInRun))

@@ -7,7 +7,6 @@
  * own. It counts while the function awaits anything but the reads of its transaction.
  */
 
-import { AsyncLocalStorage } from 'node:async_hooks'
 import { type ErrorCode, SunwiseError } from '../../../base/errors.ts'
 import { Limits } from '../../../config.ts'
 import { clearTimeout, setTimeout } from '../../../os/real-time.ts'
@@ -47,12 +46,6 @@ export const unfinished = Symbol('unfinished')
 /** A function keeps its turn for at least this long. The default limit of the calls behind it is five times that. */
 export const turnMsMin = 1000
 
-/** A signal does not reveal its deadline, so optional work must end this soon after the call. */
-export const spareMsWithSignal = 200
-
-/** The call whose function encloses the present code. */
-const enclosing = new AsyncLocalStorage<RetriedCall>()
-
 const separateWriteHint =
   'If the function writes a key that it has read with a separate call, it conflicts with itself, and each run repeats that write'
 
@@ -65,6 +58,8 @@ export class RetriedCall<Result = unknown> {
   next: this | undefined
   /** Number of attempts that failed because a writer outside this store changed a key first. */
   conflicts = 0
+  /** A separate read that the call has to check. The error names it if the time runs out. */
+  separateRead: { readonly key: Key; readonly method: string } | undefined
   /** Whether the call has sent a write that may apply, or has applied. */
   #mayHaveWritten = false
   /** The function time for which a run may keep other calls waiting (retry-loop.ts). */
@@ -81,8 +76,6 @@ export class RetriedCall<Result = unknown> {
   readonly #resolvers = Promise.withResolvers<unknown>()
   #restartedAtMs = awakeNow()
   readonly #stopTimer: () => void
-  /** The call in whose function this one has started, until this one ends. */
-  #outer = enclosing.getStore()
 
   /** `key` is for error messages. A transaction has none. */
   constructor(limits: CallLimits, owner: CallOwner, key?: Key) {
@@ -103,23 +96,6 @@ export class RetriedCall<Result = unknown> {
     const advancedAtMs = isUrgent ? 0 : Math.max(this.#restartedAtMs, this.#owner.advancedAtMs)
     const leftMs = deadlineOf(calledAtMs, timeoutMs, advancedAtMs) - nowFor(timeoutMs)
     return timeoutMs === undefined ? Math.min(leftMs, Limits.timeoutMsDefault - this.functionMs) : leftMs
-  }
-
-  /**
-   * The time that this call may spend on optional work without failing a call that encloses it, which
-   * keeps half of its limit. It is infinite if there is none.
-   */
-  get outerSpareMs(): number {
-    const outer = this.#outer
-    if (outer === undefined || outer.isSettled) return Infinity
-    const { calledAtMs, timeoutMs, signal } = outer.#limits
-    const ofSignal = signal === undefined ? Infinity : calledAtMs + spareMsWithSignal - nowFor(timeoutMs)
-    return Math.min(outer.leftMs - (timeoutMs ?? Limits.timeoutMsDefault) / 2, ofSignal, outer.outerSpareMs)
-  }
-
-  /** Calls the application's function, so that the calls which it starts know this one. */
-  enclose<Value>(run: () => Value): Value {
-    return enclosing.run(this, run)
   }
 
   get functionMs(): number {
@@ -201,7 +177,7 @@ export class RetriedCall<Result = unknown> {
 
   timeOut(): void {
     // A function that conflicts with its own write can be at any step when the time runs out.
-    const hint = this.conflicts > 0 || this.isInFunction ? `. ${separateWriteHint}` : ''
+    const hint = this.#hint(this.conflicts > 0 || this.isInFunction)
     const fail = (code: ErrorCode, reason: string): void => void this.#fail(code, reason + hint)
     if (this.#mayHaveWritten) fail('TIMEOUT', 'its write got no response in time. Read the key before you repeat it')
     else if (this.conflicts > 0)
@@ -213,9 +189,21 @@ export class RetriedCall<Result = unknown> {
 
   /** Returns the error to report for a failed request, whose timer may run just before that of the call. */
   errorOfRequest(error: unknown): unknown {
-    if (this.conflicts === 0 || !(error instanceof SunwiseError) || error.code !== 'TIMEOUT') return error
+    const hint = this.#hint(this.conflicts > 0)
+    if (hint === '' || !(error instanceof SunwiseError) || error.code !== 'TIMEOUT') return error
     const { message, outcome, extra } = error
-    return new SunwiseError('TIMEOUT', `${message}. ${separateWriteHint}`, { outcome, extra, cause: error })
+    return new SunwiseError('TIMEOUT', message + hint, { outcome, extra, cause: error })
+  }
+
+  /** Returns the sentences that tell why a call may have needed so long. */
+  #hint(mayConflictWithItself: boolean): string {
+    const read = this.separateRead
+    const ofRead =
+      read === undefined
+        ? ''
+        : `. The function writes ${quotedKey(read.key)} after a separate read with ${read.method}, so it runs again ` +
+          'whenever that key changes. If the write does not depend on that read, make the read before the call'
+    return mayConflictWithItself ? `${ofRead}. ${separateWriteHint}` : ofRead
   }
 
   /** Fails the call for a mistake of its function, which may be found after the commit has left. */
@@ -223,7 +211,8 @@ export class RetriedCall<Result = unknown> {
     return this.#fail('BAD_REQUEST', this.#mayHaveWritten ? `${reason}. Its other writes may have applied` : reason)
   }
 
-  readonly #abort = (): void => void this.#fail('ABORTED', 'the caller aborted it', this.#limits.signal!.reason)
+  readonly #abort = (): void =>
+    void this.#fail('ABORTED', `the caller aborted it${this.#hint(false)}`, this.#limits.signal!.reason)
 
   #fail(code: ErrorCode, reason: string, cause?: unknown): SunwiseError {
     const subject = this.#key === undefined ? 'transaction' : `change of the key ${quotedKey(this.#key)}`
@@ -235,7 +224,6 @@ export class RetriedCall<Result = unknown> {
 
   #settle(): void {
     this.isSettled = true
-    this.#outer = undefined
     this.#stopTimer()
     const { signal } = this.#limits
     if (signal !== undefined) removeAbortListener(signal, this.#abort)

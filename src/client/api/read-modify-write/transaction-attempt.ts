@@ -50,8 +50,9 @@ import { nextIteration } from './next-iteration.ts'
 import type { NamedKey, Prefetcher } from './prefetcher.ts'
 import type { RetriedCall } from './retried-call.ts'
 import { isConflict } from './retry-loop.ts'
-import type { SeparateCalls } from './separate-calls.ts'
-import { TransactionKey } from './transaction-key.ts'
+import type { SeparateCalls, SeparateUse } from './separate-calls.ts'
+import type { SeparateReads } from './separate-check.ts'
+import { type Guard, TransactionKey } from './transaction-key.ts'
 import { idOfKey } from './turns.ts'
 
 export type AttemptContext = {
@@ -105,10 +106,14 @@ export class TransactionAttempt {
     return this.#keys.filter(({ isRead, isWritten }) => !isRead && isWritten)
   }
 
-  /** The keys that were written after a separate read, and that no separate call has written. */
-  get separatelyRead(): TransactionKey[] {
-    const { separate } = this.#context
-    return this.#keys.filter((used) => used.followsSeparateRead && separate.versionOf(used.id))
+  /** The separate reads that the commit must check, if there are any. */
+  get separateReads(): SeparateReads | undefined {
+    let all: Map<TransactionKey, readonly SeparateUse[]> | undefined
+    for (const used of this.#keys) {
+      const reads = used.separateUses && this.#context.separate.readsAmong(used.key, used.separateUses)
+      if (reads !== undefined && reads.length > 0) all = (all ?? new Map()).set(used, reads)
+    }
+    return all
   }
 
   /** Runs the application's function. @throws its error, or the first error of a method that it called */
@@ -160,28 +165,25 @@ export class TransactionAttempt {
   }
 
   /**
-   * Applies all writes, if every key that was read is unchanged. Returns false, and writes nothing,
-   * if one of the keys in `separatelyRead` has changed since its separate read.
+   * Applies all writes, if every key that was read is unchanged. `separate` has the conditions of
+   * separate reads. Returns false, and writes nothing, if one fails for a key that `tx` has not read.
    */
-  async commit(separatelyRead: readonly TransactionKey[] = []): Promise<boolean> {
-    const { separate } = this.#context
-    const versionOf = (used: TransactionKey) =>
-      separatelyRead.includes(used) ? separate.versionOf(used.id) : undefined
-    if (separatelyRead.some((used) => versionOf(used) !== undefined && used.differsFrom(versionOf(used)!))) return false
+  async commit(separate?: ReadonlyMap<TransactionKey, Guard>): Promise<boolean> {
+    const separatelyRead = [...(separate?.keys() ?? [])].filter(({ isRead }) => !isRead)
     const checked = this.#keys.filter(({ isRead, isWritten }) => isRead && !isWritten)
     // The first write stores the response for a retry. An updated key has few of those, because of the turns.
     const written = this.updated.concat(
-      separatelyRead.filter(({ isRead }) => !isRead),
+      separatelyRead,
       this.blindlyWritten.filter((used) => !separatelyRead.includes(used)),
     )
-    const writes = written.map((used) => used.write(versionOf(used)))
+    const writes = written.map((used) => used.write(separate?.get(used)))
     // The conditions come first. An increment must not fail for an amount that follows from an outdated read.
     const operations = checked.map(({ check }) => check).concat(writes)
     try {
       await this.#context.send(operations)
     } catch (thrown) {
       const error = this.#recordError(thrown, operations)
-      if (separatelyRead.some(({ key, isRead }) => key === this.conflict && !isRead)) {
+      if (separatelyRead.some(({ key }) => key === this.conflict)) {
         this.conflict = undefined
         return false
       }
@@ -237,7 +239,7 @@ export class TransactionAttempt {
   }
 
   #write(used: TransactionKey, write: () => MaybePromise<void>, bounds?: TransactionIncrementOptions): void {
-    used.followsSeparateRead ||= this.#context.separate.versionOf(used.id) !== undefined
+    used.separateUses = this.#context.separate.usesOf(used.key)
     void this.#inOrder(used, () => (used.needsReadBefore(bounds) ? this.#read(used).then(write) : write()))
   }
 

@@ -13,7 +13,7 @@ import { type FoundValues, ValueResult } from '../results.ts'
 import type { StoredValue, TransactionIncrementOptions, Value, ValueOptions } from '../store.ts'
 import type { OwnKey } from '../to-bytes.ts'
 import { type OperationOrCheck, StoreOperation } from '../transport.ts'
-import type { Guard } from './separate-calls.ts'
+import type { SeparateUse } from './separate-calls.ts'
 import {
   emptyState,
   type Replacement,
@@ -23,6 +23,9 @@ import {
   type UpdateKeyState,
   writeOfKey,
 } from './update-write.ts'
+
+/** The condition that a key is still as it was read. */
+export type Guard = UpdateKeyState['guard']
 
 /** The titles of all errors would add several KB to the client's bundle. */
 const refusals: Partial<Record<ErrorCode, string>> = {
@@ -41,8 +44,8 @@ export class TransactionKey {
   bytes = 0
   /** Defined while a read or a schema is busy with the key. Never rejects. */
   pending: Promise<void> | undefined
-  /** Whether a separate call had read the key when the function wrote it. */
-  followsSeparateRead = false
+  /** What separate calls had done with the key when the function last wrote it. */
+  separateUses: readonly SeparateUse[] | undefined
   readonly #integers: LongIntegers
   /** Undefined unless the key was read from the store. */
   #guard: Guard | undefined
@@ -69,10 +72,6 @@ export class TransactionKey {
 
   get isWritten(): boolean {
     return (this.#write ?? this.#increment) !== undefined
-  }
-
-  get isBlindIncrement(): boolean {
-    return this.#increment !== undefined
   }
 
   /** Whether the transaction has read another version of the key than this one. */

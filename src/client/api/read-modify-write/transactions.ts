@@ -9,30 +9,37 @@
  * setting or a counter run side by side.
  */
 import type { CallSteps } from '../back-pressure/queued-transport.ts'
-import { awakeNow } from '../back-pressure/time-limit.ts'
 import { LongIntegers } from '../long-integers.ts'
+import type { FoundValues } from '../results.ts'
 import type { CallOptions, Transaction } from '../store.ts'
 import type { OwnKey } from '../to-bytes.ts'
-import { type Committed, isReadOnly, type OperationOrCheck, type Transport } from '../transport.ts'
+import {
+  type Committed,
+  isReadOnly,
+  noOptions,
+  type OperationOrCheck,
+  StoreOperation,
+  type Transport,
+} from '../transport.ts'
 import type { ValueSchema } from '../value-schema.ts'
 import { Prefetcher } from './prefetcher.ts'
-import { checkLimits, RetriedCall, unfinished } from './retried-call.ts'
+import { type CallLimits, checkLimits, RetriedCall, unfinished } from './retried-call.ts'
 import { RetryLoop } from './retry-loop.ts'
-import { SeparateCalls } from './separate-calls.ts'
-import { type CheckedCall, SeparateCheck } from './separate-check.ts'
+import { type BucketOfStore, type SeparateCall, SeparateCalls } from './separate-calls.ts'
+import { SeparateCheck } from './separate-check.ts'
 import { TransactionAttempt } from './transaction-attempt.ts'
 import type { TransactionKey } from './transaction-key.ts'
 import type { KeyTurn } from './turns.ts'
 
-export type TransactionCall = CheckedCall & {
+export type TransactionCall = {
+  readonly limits: CallLimits
+  readonly bucket: BucketOfStore
   readonly decide: (transaction: Transaction) => unknown
   readonly options: CallOptions
   readonly schema: ValueSchema | undefined
   readonly steps: CallSteps
   readonly turn: KeyTurn
 }
-
-type CommitResult = 'committed' | 'repeat' | 'outdated'
 
 /** Runs one call. See `Bucket.transaction`. @throws BAD_TIMEOUT, ABORTED */
 export function runTransaction(request: TransactionCall): Promise<unknown> {
@@ -51,14 +58,16 @@ class TransactionRun {
   /** The most keys that an attempt has asked for, and whether the latest attempt has raised that number. */
   #keysMax = 0
   #hasAdvanced = false
-  #runs = 0
   /** Defined once a run has written a key after a separate read. */
   #check: SeparateCheck | undefined
+  /** Defined if another function has started this call, for which it is a separate one. */
+  readonly #outer: SeparateCall | undefined
 
   constructor(request: TransactionCall) {
     this.#request = request
     this.#loop = new RetryLoop(request.turn)
     this.#call = new RetriedCall(request.limits, this.#loop)
+    this.#outer = SeparateCalls.around(request.bucket, 'transaction')
   }
 
   start(): Promise<unknown> {
@@ -67,7 +76,6 @@ class TransactionRun {
       keys: [],
       attempt: () => this.#attempt(),
       hasAdvanced: () => this.#hasAdvanced,
-      onEnd: () => this.#check?.end(),
     })
     return this.#call.result
   }
@@ -80,19 +88,13 @@ class TransactionRun {
     const integers = new LongIntegers()
     const separate = new SeparateCalls(bucket, integers)
     const attempt = new TransactionAttempt({ call, prefetcher, separate, integers, schema, options, send })
-    const beganMs = awakeNow()
-    this.#runs++
     try {
+      if (this.#check !== undefined) await this.#check.prepare()
+      if (call.isSettled) return []
       // A function that loses its turn continues like a first attempt, whose commit finds any conflict.
-      const result = await this.#loop.waitForFunction(
-        call,
-        call.enclose(() => attempt.run(decide)),
-      )
+      const result = await this.#loop.waitForFunction(call, attempt.run(decide))
       if (result === unfinished) return []
-      const { separatelyRead } = attempt
-      const commit =
-        separatelyRead.length === 0 ? this.#commit(attempt) : this.#commitChecked(attempt, separatelyRead, beganMs)
-      if ((await commit) !== 'committed') return this.#repeat(attempt)
+      if (!(await this.#commit(attempt))) return this.#repeat(attempt)
       call.resolve(result)
       return []
     } catch (error) {
@@ -104,42 +106,32 @@ class TransactionRun {
     }
   }
 
-  /** Commits an attempt in its turn. It is `outdated` if one of the `checked` separate reads is. */
-  async #commit(attempt: TransactionAttempt, checked?: readonly TransactionKey[]): Promise<CommitResult> {
+  /** Commits an attempt in its turn. Returns false if it lacks the turn, or a separate read is outdated. */
+  async #commit(attempt: TransactionAttempt): Promise<boolean> {
     const { bucket, turn } = this.#request
     const [updated, blind] = [keysOf(attempt.updated), keysOf(attempt.blindlyWritten)]
-    if (updated.length + blind.length === 0) return 'committed'
-    // For the function of an enclosing transaction, this commit is a separate write.
-    for (const outer of SeparateCalls.around(bucket)) for (const key of [...updated, ...blind]) outer.recordWrite(key)
+    if (updated.length + blind.length === 0) return true
+    const reads = attempt.separateReads
+    if (reads !== undefined) {
+      const [used, [read]] = reads.entries().next().value!
+      this.#call.separateRead = { key: used.key, method: read!.call.method }
+      this.#check ??= new SeparateCheck(bucket, (key) => this.#read(key))
+      this.#check.expect(reads)
+    }
+    if (this.#outer !== undefined) for (const key of [...updated, ...blind]) this.#outer.recordWrite(key)
     // Otherwise a stream of increments could keep a call that reads their counter from ever ending.
     turn.yieldTo(blind)
     if (turn.wait !== undefined) await this.#loop.waitForTurn()
-    if (!turn.claim(updated)) return 'repeat'
-    return (await attempt.commit(checked)) ? 'committed' : 'outdated'
+    if (this.#call.isSettled) return false
+    if (reads === undefined) return turn.claim(updated) && (await attempt.commit())
+    if (!turn.claim(updated, keysOf([...reads.keys()].filter(({ isRead }) => !isRead)))) return false
+    const guards = await this.#check!.guardsOf(reads)
+    return guards !== undefined && (await attempt.commit(guards))
   }
 
-  /** Commits an attempt that has written keys after a separate read. See separate-check.ts. */
-  async #commitChecked(
-    attempt: TransactionAttempt,
-    separatelyRead: readonly TransactionKey[],
-    beganMs: number,
-  ): Promise<CommitResult> {
-    this.#check ??= new SeparateCheck(this.#request, this.#call)
-    const check = this.#check
-    const checked = check.select(separatelyRead, this.#runs)
-    const [keys, runMs] = [keysOf(checked), awakeNow() - beganMs]
-    const hasTurn = check.claim(keys)
-    // Later runs have paused before they began.
-    if (hasTurn && this.#runs === 1 && keys.length > 0) await check.pause(keys, runMs)
-    const sentAtMs = awakeNow()
-    const result = hasTurn ? await this.#commit(attempt, checked) : 'outdated'
-    if (result === 'committed') check.recordCommit({ wasChecked: checked.length > 0 })
-    if (result !== 'outdated') return result
-    // Other calls must not wait for a call that waits for its check.
-    this.#request.turn.leave()
-    if ((await check.waitForRepeat(keys, runMs + awakeNow() - sentAtMs)) || this.#call.isSettled) return 'repeat'
-    check.recordCommit({ wasChecked: false })
-    return await this.#commit(attempt)
+  async #read(key: OwnKey): Promise<FoundValues> {
+    const [result] = await this.#send([new StoreOperation('get', key, undefined, noOptions)])
+    return (result as { response: FoundValues }).response
   }
 
   #repeat({ requested }: TransactionAttempt): readonly RetriedCall[] {
@@ -182,6 +174,7 @@ class TransactionRun {
         return steps.write(operations, send)
       })
       this.#loop.recordResponse(call)
+      this.#outer?.recordReads(operations, committed)
       return committed
     } catch (error) {
       if (hasWritten) call.recordWriteError(error)

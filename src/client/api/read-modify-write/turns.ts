@@ -6,6 +6,10 @@
  * and joins all queues at their ends. So any two calls have the same order in every queue, and
  * there is no deadlock.
  *
+ * A key that a function has read only with a separate call has a second queue, for which no other
+ * call waits. That read may belong to another caller, and the function may need a pool of the
+ * application that an `update` occupies. So that update must not wait for the function.
+ *
  * Turns only save repeats. The conditions of a write keep it correct, also against other processes.
  */
 import { Limits } from '../../../config.ts'
@@ -76,9 +80,11 @@ export class KeyTurn {
   }
 
   /** Adds keys to the turn. Returns whether it holds all its keys now. Otherwise it must `wait`. */
-  claim(keys: readonly OwnKey[]): boolean {
+  claim(keys: readonly OwnKey[], separatelyRead?: readonly OwnKey[]): boolean {
     const { byKey } = this.#queues
     const ids = this.#idsOf(keys)
+    // No name of a bucket begins with a slash.
+    if (separatelyRead !== undefined) for (const id of this.#idsOf(separatelyRead)) ids.push(`/${id}`)
     // A holder passes the calls that only wait for a key, because they often wait for the holder too.
     const isHolder = this.hasKeys && this.#wait === undefined
     let mustWait = false

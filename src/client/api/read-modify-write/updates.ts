@@ -17,7 +17,7 @@ import type { CallSteps } from '../back-pressure/queued-transport.ts'
 import { awakeNow, limitOf } from '../back-pressure/time-limit.ts'
 import { quotedKey } from '../key-bytes.ts'
 import { LongIntegers } from '../long-integers.ts'
-import { isPromise } from '../maybe-async.ts'
+import { isPromise, type MaybePromise } from '../maybe-async.ts'
 import { entryOf, type FoundValues, type TransportWriteResponse, ValueResult, writtenOf } from '../results.ts'
 import type { CallOptions, Entry, GetOptions, NextValue, ResolveOptions, StoredValue, Written } from '../store.ts'
 import type { OwnKey } from '../to-bytes.ts'
@@ -25,9 +25,18 @@ import { type CallTrace, recordAttempts } from '../tracing.ts'
 import { noOptions, type Page, type Transport, unchanged } from '../transport.ts'
 import { type CallLimits, type CallOwner, checkLimits, RetriedCall, unfinished } from './retried-call.ts'
 import { type Attempts, isConflict, RetryLoop } from './retry-loop.ts'
-import { CheckedTurns } from './separate-check.ts'
+import { type BucketOfStore, SeparateCalls, type SeparateUse } from './separate-calls.ts'
+import { contradicts } from './separate-check.ts'
 import { idOfKey, KeyTurn, TurnQueues } from './turns.ts'
-import { removal, replace, stateOf, type UpdateOption, type WriteOfKey, writeOfKey } from './update-write.ts'
+import {
+  removal,
+  replace,
+  stateOf,
+  type UpdateKeyState,
+  type UpdateOption,
+  type WriteOfKey,
+  writeOfKey,
+} from './update-write.ts'
 
 /** Calls of `update` that share one write. The response to that write must fit into `storedResponseBytesMax`. */
 const sharedUpdatesMax = 64
@@ -41,7 +50,7 @@ const sharingMsMin = 1
 
 export type UpdateRequest = {
   readonly limits: CallLimits
-  readonly bucketName: string
+  readonly bucket: BucketOfStore
   readonly key: OwnKey
   /** Calls the application's function with the values of the key. */
   readonly next: (values: readonly StoredValue[]) => NextValue
@@ -73,19 +82,19 @@ class UpdateCall extends RetriedCall<Entry | undefined> {
   }
 }
 
-/** What the function of a call did in one attempt. With neither field, it left the key unchanged. */
+/** What the function of a call did in one attempt. Without the other fields, it left the key unchanged. */
 type Decision = {
   readonly call: UpdateCall
   readonly write?: WriteOfKey
   readonly thrown?: { readonly error: unknown }
+  /** Whether the function has seen another state of the key in a separate read. Nothing is written then. */
+  readonly isOutdated?: boolean
 }
 
 /** Runs the calls of `update` and `resolve` of one store. */
 export class Updates {
   /** Its transactions take the same turns. */
   readonly turns = new TurnQueues()
-  /** The turns of transactions that check a separate read (separate-check.ts). */
-  readonly checkedTurns = new CheckedTurns()
   /** By `idOfKey`. Only keys with calls in progress have a queue. */
   readonly queues = new Map<string, UpdateQueue>()
 
@@ -97,8 +106,7 @@ export class Updates {
 
   /** Adds a call to the queue of its key. A call that has lost its turn is passed as `returning`. */
   enqueue(request: UpdateRequest, returning?: UpdateCall): UpdateCall {
-    const { bucketName, key } = request
-    const id = idOfKey(bucketName, key)
+    const id = idOfKey(request.bucket.name, request.key)
     const known = this.queues.get(id)
     const queue = known ?? new UpdateQueue(this, id, request)
     const call = returning ?? new UpdateCall(request, queue.loop)
@@ -121,9 +129,9 @@ class UpdateQueue implements Attempts {
   /** Duration of the last write. */
   #writeMs = 0
 
-  constructor(updates: Updates, id: string, { bucketName, key }: UpdateRequest) {
+  constructor(updates: Updates, id: string, { bucket, key }: UpdateRequest) {
     this.keys = [key]
-    this.loop = new RetryLoop(new KeyTurn(updates.turns, bucketName))
+    this.loop = new RetryLoop(new KeyTurn(updates.turns, bucket.name))
     this.#updates = updates
     this.#id = id
   }
@@ -163,6 +171,7 @@ class UpdateQueue implements Attempts {
     if (!isStrong && first.request.needsStrongBucket) throw notStrong(first.request)
     const decisions = await this.#decide(isStrong ? calls : [first], found, Math.max(readMs, sharingMsMin))
     for (const { call } of decisions) shareAttempts(call)
+    if (decisions.at(-1)?.isOutdated) return decisions.map(({ call }) => call)
     const commit = (): Promise<readonly UpdateCall[]> => this.#commit(this.#inTime(decisions, readMs), found)
     const writer = decisions.find(({ write }) => write !== undefined)?.call
     if (writer === undefined) return await commit()
@@ -189,36 +198,57 @@ class UpdateQueue implements Attempts {
   async #decide(calls: readonly UpdateCall[], found: FoundValues, budgetMs: number): Promise<Decision[]> {
     const decisions: Decision[] = []
     const endMs = awakeNow() + budgetMs
-    let state = stateOf(found)
+    const stored = stateOf(found)
+    let state = stored
     let bytes = 0
+    const isFull = (): boolean => awakeNow() >= endMs || bytes >= sharedUpdatesBytesMax
     for (const call of calls) {
       if (call.isSettled) continue
-      const { key, options, next, caller } = call.request
+      const { bucket, key, options } = call.request
       const isFirst = decisions.length === 0
-      if (!isFirst && (awakeNow() >= endMs || bytes >= sharedUpdatesBytesMax)) break
+      if (!isFirst && isFull()) break
+      const integers = new LongIntegers()
+      const separate = new SeparateCalls(bucket, integers)
       try {
         const values = state.values.map((value) => new ValueResult(key, value))
-        const integers = new LongIntegers()
         for (const { value } of values) integers.watch(value)
-        const work = caller.runInAsyncScope(() => call.enclose(() => next(values)))
-        const value = isPromise(work)
-          ? await (isFirst ? this.#waitInTurn(call, work) : call.waitFor(work, endMs))
-          : work
+        const work = this.#run(call, separate, values, isFirst, endMs)
+        const value = isPromise(work) ? await work : work
         if (value === unfinished) break
-        if (value === undefined || (value === null && state.values.length === 0)) {
+        if (changesNothing(value, state)) {
           decisions.push({ call })
           continue
         }
+        const reads = separateReadsOf(call, separate, found)
+        // A separate read cannot see the earlier writes of this attempt, which have not been sent.
+        if (reads.length > 0 && state !== stored) break
+        if (reads.some((read) => contradicts(bucket, read, found))) return [...decisions, { call, isOutdated: true }]
         const seen = { key, winner: values[0], integers }
-        const replaced = value === null ? removal : replace(state, seen, value, options)
+        const replaced = value === null ? removal : replace(state, seen, value!, options)
         decisions.push({ call, write: writeOfKey(key, replaced.write, state.guard, options) })
         state = replaced.state
         bytes += replaced.write.value?.length ?? 0
       } catch (error) {
         decisions.push({ call, thrown: { error } })
+      } finally {
+        separate.close()
       }
     }
     return decisions
+  }
+
+  /** Calls the function of a call, and waits for it. Only the oldest call may take longer than until `endMs`. */
+  #run(
+    call: UpdateCall,
+    separate: SeparateCalls,
+    values: readonly StoredValue[],
+    isOldest: boolean,
+    endMs: number,
+  ): MaybePromise<Awaited<NextValue> | typeof unfinished> {
+    const { next, caller } = call.request
+    const work = caller.runInAsyncScope(() => separate.run(() => next(values)))
+    if (!isPromise(work)) return work
+    return isOldest ? this.#waitInTurn(call, work) : call.waitFor(work, endMs)
   }
 
   /**
@@ -269,6 +299,20 @@ class UpdateQueue implements Attempts {
     }
     return []
   }
+}
+
+const changesNothing = (next: unknown, { values }: UpdateKeyState): boolean =>
+  next === undefined || (next === null && values.length === 0)
+
+/** Returns the separate reads of its own key that the function of `call` has made. Such a call writes alone. */
+function separateReadsOf(call: UpdateCall, separate: SeparateCalls, found: FoundValues): readonly SeparateUse[] {
+  const { key } = call.request
+  // In an available bucket, a write replaces only the versions in its context.
+  const reads = found.receipt.linearizable === undefined ? [] : separate.readsAmong(key, separate.usesOf(key))
+  if (reads.length === 0) return reads
+  call.separateRead = { key, method: reads[0]!.call.method }
+  call.mayShareWrite = false
+  return reads
 }
 
 function operationsOf(decisions: readonly Decision[]): WriteOfKey[] {
@@ -346,19 +390,19 @@ function settle(decisions: readonly Decision[], found: FoundValues, results: rea
   }
 }
 
-function notStrong({ bucketName, key }: UpdateRequest): SunwiseError {
+function notStrong({ bucket, key }: UpdateRequest): SunwiseError {
   return new SunwiseError(
     'NEEDS_STRONG_BUCKET',
-    `Cannot update ${quotedKey(key)}: the bucket "${bucketName}" is available, so concurrent updates would not ` +
+    `Cannot update ${quotedKey(key)}: the bucket "${bucket.name}" is available, so concurrent updates would not ` +
       `see each other. Use a strong bucket, such as store.bucket('strong'), or resolve(key, (values) => next)`,
   )
 }
 
-function mergesByItself({ bucketName, key, needsStrongBucket }: UpdateRequest): SunwiseError {
+function mergesByItself({ bucket, key, needsStrongBucket }: UpdateRequest): SunwiseError {
   const [call, other] = needsStrongBucket ? ['update', 'a strong bucket'] : ['resolve', 'a bucket that keeps siblings']
   return new SunwiseError(
     'NEEDS_STRONG_BUCKET',
-    `Cannot ${call} ${quotedKey(key)} with a function: the bucket "${bucketName}" merges concurrent writes by ` +
+    `Cannot ${call} ${quotedKey(key)} with a function: the bucket "${bucket.name}" merges concurrent writes by ` +
       `itself. Send the change with increment or edit, or use ${other}`,
   )
 }

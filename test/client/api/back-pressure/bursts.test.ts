@@ -8,7 +8,6 @@ import { open, type Store } from '../../../../src/index.ts'
 import { LocalTransport } from '../../../../src/node/embedded/local-transport.ts'
 import { rejectsWith } from '../../../support/errors.ts'
 import { temporaryPath } from '../../../support/temporary-directory.ts'
-import { patient } from '../../../support/wait.ts'
 import { cases } from '../../../tier.ts'
 
 const small = { shards: 1, memoryBytes: 128 * 2 ** 20 }
@@ -51,10 +50,7 @@ for (const kind of ['library', 'client']) {
       ...keysOf('')
         .slice(0, 20)
         .map(() =>
-          strong.transaction(
-            async (tx) => tx.put('count', ((await strong.get('count'))?.json<number>() ?? 0) + 1),
-            patient,
-          ),
+          strong.transaction(async (tx) => tx.put('count', ((await strong.get('count'))?.json<number>() ?? 0) + 1)),
         ),
       typed.put('schema', 'v'),
       typed.transaction([], [{ op: 'put', key: 'list', value: 'v' }]),
