@@ -5,7 +5,7 @@
  *   code     one entry of a table of kinds or flags, the key of a catalog row, or a Redis data
  *            command after cluster version 1
  *   vector   one line of a snapshot, or the numbers and texts of one golden test
- *   file     a stored directory or backup
+ *   file     a stored directory, backup or inventory
  *
  * Golden tests hold the code to their vectors, and fingerprints hold the vectors. So an encoder can
  * be rewritten freely. The label is only for people, so a file can move.
@@ -18,7 +18,8 @@ import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import type { GenericSchema } from 'valibot'
 import type { Codec } from '../../src/base/codec.ts'
-import { backupVersion, headerShape, trailerShape } from '../../src/cli/backup/backup-format.ts'
+import { headerShapes, incrementTrailerShape, trailerShape } from '../../src/cli/backup/backup-format.ts'
+import { inventoryTrailerShape, inventoryVersion } from '../../src/cli/data/inventory-format.ts'
 import type { DataCommand } from '../../src/model/redis/command.ts'
 import { dataCommands } from '../../src/model/redis/data-commands.ts'
 import { codeTables, goldenFiles, goldenTitle, snapshotFiles } from './format-lists.ts'
@@ -120,12 +121,21 @@ export function commandFingerprint({ name, since }: DataCommand): string {
   return fingerprint('code', [name, since], `the Redis command ${name} of cluster version ${since}`)
 }
 
+function ofBackups(): string[] {
+  const backups = [...headerShapes].map(([version, header]) => {
+    const trailer = 'base' in header.entries ? incrementTrailerShape : trailerShape
+    return fingerprint('shape', structureOf([version, header, trailer]), `the JSON of a backup of format ${version}`)
+  })
+  const inventory = structureOf([inventoryVersion, inventoryTrailerShape])
+  return [...backups, fingerprint('shape', inventory, `the JSON of an inventory of format ${inventoryVersion}`)]
+}
+
 export async function fingerprints(): Promise<string[]> {
-  const all = [fingerprint('shape', structureOf([backupVersion, headerShape, trailerShape]), 'the JSON of a backup')]
+  const all = ofBackups()
   for (const path of find('src/**/*.ts')) all.push(...(await ofSource(path)))
   for (const [path, names] of Object.entries(codeTables)) all.push(...(await ofTables(path, names)))
   for (const command of dataCommands.values()) if (command.since !== undefined) all.push(commandFingerprint(command))
-  for (const path of find('test/stored-formats/version-*/*'))
+  for (const path of find('test/stored-formats/{version-*,vectors}/*'))
     all.push(fingerprint('file', readFileSync(join(root, path)), path))
   return [...all, ...goldenFiles.flatMap(ofGoldenTests), ...snapshotFiles.flatMap(ofSnapshot)]
 }

@@ -4,6 +4,7 @@ import { spawnSync } from 'node:child_process'
 import { appendFileSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
+import { headerShapes } from '../../src/cli/backup/backup-format.ts'
 import { supportedVersions } from '../../src/cluster/cluster-version.ts'
 import type { Patch } from '../bugs/patch.ts'
 import { nextRelease } from '../process/next-release.ts'
@@ -64,6 +65,53 @@ describe('Frozen formats, with planted changes (nightly)', () => {
     const output = run(copy, 1, frozenTest)
     for (const lost of [/removed: vector .*scan-cursor/, /removed: shape .*reportCodec/, /removed: file .*backup/])
       assert.match(output, lost)
+  })
+
+  test('a new field or a changed vector fails in each format of backups and inventories', () => {
+    const versions = [...headerShapes.keys()]
+    const planted = 'planted: v.optional(v.string())'
+    const copy = copyWith(
+      [
+        {
+          file: 'src/cli/backup/backup-format.ts',
+          find: '/** Returns the version that has',
+          replace: `for (const shape of headerShapes.values()) Object.assign(shape.entries, { ${planted} })\n$&`,
+        },
+        { file: 'src/cli/data/inventory-format.ts', find: 'prefix64: v.string(),', replace: `$& ${planted},` },
+      ],
+      ['test'],
+    )
+    const vectors = [...versions.map((version) => `backup-${version}.sunwise`), 'inventory-1.inv', 'inventory-2.inv']
+    for (const name of vectors) appendFileSync(join(copy, 'test/stored-formats/vectors', name), 'x')
+    const output = run(copy, 1, frozenTest)
+    const lost = (kind: string): string[] => output.match(new RegExp(`removed: ${kind} .*`, 'g')) ?? []
+    for (const name of vectors) assert.match(lost('file').join(), new RegExp(name))
+    assert.equal(new Set(lost('shape')).size, versions.length + 1)
+  })
+
+  test('a changed writer or reader of backups and inventories fails at the vector of each format', () => {
+    const failuresWith = (...patches: Patch[]): string =>
+      run(copyWith(patches, ['test']), 1, '--test-reporter=spec', 'test/stored-formats/backup-vectors.test.ts')
+    const writers = failuresWith(
+      {
+        file: 'src/cli/backup/backup-writer.ts',
+        find: 'JSON.stringify(value)',
+        replace: 'JSON.stringify(value, null, 1)',
+      },
+      { file: 'src/cli/data/inventory-format.ts', find: 'writer.u32(size)', replace: 'writer.u32(size + 1)' },
+    )
+    const readers = failuresWith(
+      { file: 'src/cli/backup/backup-format.ts', find: 'return { ...start, ...trailer,', replace: '$& tokens: [],' },
+      {
+        file: 'src/cli/data/inventory-format.ts',
+        find: 'previous: reader.u48(),',
+        replace: 'previous: reader.u48() * 0,',
+      },
+    )
+    for (const output of [writers, readers])
+      for (const full of [3, 5, 7, 9]) assert.match(output, new RegExp(`✖ The backups of formats ${full} and`))
+    assert.match(writers, /✖ The inventory of the newest format/)
+    assert.match(readers, /✖ The inventory of format 1.*✖ The inventory of format 2/s)
   })
 
   test('a second codec and a new flag pass only with a new cluster version', () => {

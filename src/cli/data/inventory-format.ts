@@ -19,7 +19,7 @@
  *
  * Version 1 differs only in its trailer, which has no `storeId`.
  *
- * Raise the version for any change. inventory.test.ts has the golden vector.
+ * Raise the version for any change. test/stored-formats/vectors/ has a golden vector of each.
  */
 import * as v from 'valibot'
 import { ByteReader, ByteWriter, u32Bytes } from '../../base/bytes.ts'
