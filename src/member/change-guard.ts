@@ -1,8 +1,10 @@
 /**
  * Makes a change of the topology fail early if the voters cannot decide it. For example, with two
  * of three voters down, `PUT /v1/buckets/carts` fails after a second and names the two, instead of
- * waiting until the client times out.
+ * waiting until the client times out. A change also fails early at a node whose disk hangs, because
+ * a proposer must store its ballot first.
  */
+import type { SlowNodes } from '../cluster/membership/slow-nodes.ts'
 import { type BarredVoters, barredError, barredVotersOf } from '../cluster/topology/barred-voters.ts'
 import type { AbortReason, ChangeDone, TopologyChange } from '../cluster/topology/proposals.ts'
 import { whyNoMajority } from '../cluster/topology/silent-voters.ts'
@@ -16,6 +18,9 @@ export type ChangeGuardOptions = {
   /** Returns the topology that the member uses. */
   readonly topology: () => Topology
   readonly isAlive: (nodeId: string) => boolean
+  /** The store of the topology log. */
+  readonly store: { readonly stuckMs: number }
+  readonly slowNodes: Pick<SlowNodes, 'hasHealthyPeer'>
 }
 
 /**
@@ -27,6 +32,13 @@ const barredWaitMs = 10_000
  * Time that a client's change waits for voters that seem down, because they may have just returned.
  */
 const majorityWaitMs = 1_000
+
+/** Time that a client's change waits for this node's disk. It leaves the client time to use another node. */
+const diskWaitMs = 1_500
+const diskHangs = {
+  code: 'NOT_READY',
+  message: 'Cannot make the change: the disk of this node hangs. Use another node',
+} as const
 
 export class ChangeGuard {
   readonly #options: ChangeGuardOptions
@@ -55,12 +67,17 @@ export class ChangeGuard {
   }
 
   /**
-   * Returns a check that aborts a change if most voters are down, from `majorityWaitMs` after now.
+   * Returns a check that aborts a client's change if another node should take it, or if most voters
+   * are down after `majorityWaitMs`.
    */
-  abortWithoutMajority(): AbortReason {
-    const { clock, topology, isAlive } = this.#options
+  newAbortReason(): AbortReason {
+    const { clock, topology, isAlive, store, slowNodes } = this.#options
     const untilMs = clock.monotonicMs() + majorityWaitMs
-    return () => (clock.monotonicMs() < untilMs ? undefined : whyNoMajority(topology(), isAlive))
+    return () => {
+      if (store.stuckMs >= diskWaitMs && slowNodes.hasHealthyPeer) return diskHangs
+      const message = clock.monotonicMs() < untilMs ? undefined : whyNoMajority(topology(), isAlive)
+      return message === undefined ? undefined : { code: 'QUORUM_NOT_MET', message }
+    }
   }
 
   tick(nowMs: number): void {

@@ -69,7 +69,12 @@ export interface ClusterMemberOptions extends LeadershipOptions, PeerSettings, R
   readonly isCatchingUp?: () => boolean
   /** Handles the channels that belong to the caller. */
   readonly handlers?: ChannelHandlers
-  /** Called when this node has switched to another epoch. */
+  /**
+   * Called with the latest decided epoch, which may not be stored yet. All threads must use its buckets
+   * and users. They must have no buckets before the first call, because they lack the cluster's key.
+   */
+  readonly learned?: (topology: Topology) => void
+  /** Called when this node has stored another epoch, and switched to it. */
   readonly adopted?: (topology: Topology) => void
   /** Called when the node stops being idle. */
   readonly woke?: () => void

@@ -51,7 +51,11 @@ import type { AbortReason, ChangeDone, TopologyChange } from '../cluster/topolog
 import { hasMajority, replicasOf } from '../cluster/topology/replica-sets.ts'
 import { isRetiredBucket, type Topology } from '../cluster/topology/topology.ts'
 import { TopologyLog } from '../cluster/topology/topology-log.ts'
-import { CatalogTopologyLogStore } from '../cluster/topology/topology-log-store.ts'
+import {
+  CatalogTopologyLogStore,
+  TimedTopologyLogStore,
+  type TopologyLogStore,
+} from '../cluster/topology/topology-log-store.ts'
 import { MemberNotifications } from '../cluster/watch/member-notifications.ts'
 import { Limits, RepairLimits } from '../config.ts'
 import { FrameKind, frameKindAt } from '../engine/frames/frame.ts'
@@ -95,6 +99,8 @@ export class ClusterMember {
    */
   #ownPartitions: { readonly partitions: Topology['partitions']; readonly numbers: readonly number[] } | undefined
   #isFounding = false
+  /** The latest decided epoch that this node knows, and its buckets. It may not be stored yet. */
+  #latest: Topology | undefined
   #buckets: ReadonlyMap<number, ResolvedBucket> = new Map()
   /** False while `sharedReplicaMap` still omits partitions that this node will serve. `tick` then publishes again. */
   #isAllPublished = true
@@ -163,12 +169,15 @@ export class ClusterMember {
       rolledBack: (stored) => this.#rolledBack(stored),
     })
     const { network, membership, reachability, calls, packets } = this.peers
-    this.topologyLog = this.#newTopologyLog(nowMs)
+    const logStore = this.#newTopologyLogStore()
+    this.topologyLog = this.#newTopologyLog(logStore, nowMs)
     this.#changeGuard = new ChangeGuard({
       clock,
       topologyLog: this.topologyLog,
       topology: () => this.topology!,
       isAlive: (nodeId) => this.isAlive(nodeId),
+      store: logStore,
+      slowNodes: this.peers.slowNodes,
     })
 
     // Calls to replicas, and their repair.
@@ -313,25 +322,30 @@ export class ClusterMember {
     membership.join([...new Set([...others, ...options.seeds])], nowMs)
   }
 
-  #newTopologyLog(nowMs: number): TopologyLog {
+  #newTopologyLogStore(): TimedTopologyLogStore {
+    const { catalog, clock, pauses } = this.#options
+    const store = new CatalogTopologyLogStore(catalog)
+    const save: TopologyLogStore['save'] = (rows, done) => {
+      if (rows.vote === undefined) return store.save(rows, done)
+      // Announce a new generation (rollback-check.ts) before the vote. The other members can
+      // then detect a rollback that makes this node forget the vote.
+      this.peers.rollback.advance((error) => (error === undefined ? store.save(rows, done) : done(error)))
+    }
+    // A pause of the process is no fault of the disk.
+    return new TimedTopologyLogStore({ save }, () => pauses.awakeAt(clock.monotonicMs()))
+  }
+
+  #newTopologyLog(store: TopologyLogStore, nowMs: number): TopologyLog {
     const options = this.#options
     const { nodeId: self, random, catalog } = options
     const { network, membership, rollback } = this.peers
-    const store = new CatalogTopologyLogStore(catalog)
     return new TopologyLog({
       nodeId: self,
       random,
       nowMs,
-      store: {
-        save: (rows, done) => {
-          if (rows.vote === undefined) return store.save(rows, done)
-          // Announce a new generation (rollback-check.ts) before the vote. The other members can
-          // then detect a rollback that makes this node forget the vote.
-          rollback.advance((error) => (error === undefined ? store.save(rows, done) : done(error)))
-        },
-      },
+      store,
       remembersVotes: (voters) => rollback.remembersVotes(voters),
-      stored: store.read(),
+      stored: new CatalogTopologyLogStore(catalog).read(),
       ...(options.directoryId === undefined ? {} : { directoryId: options.directoryId }),
       send: (address, bytes) => network.sendTo(address, Channel.topologyLog, bytes, 'bulk'),
       addressOf: (other) => membership.addressOf(other),
@@ -340,6 +354,9 @@ export class ClusterMember {
           ? []
           : options.seeds.filter((seed) => network.memberAt(seed) === undefined),
       activateVersion: (clusterVersion, done) => options.version.activate(clusterVersion, done),
+      learned: (topology) => {
+        if (topology.epoch > (this.#latest?.epoch ?? 0)) this.#learn(topology)
+      },
       changed: (topology, before) => this.#adopt(topology, before),
       forked: (epoch, other) => options.forked?.(epoch, other),
     })
@@ -388,8 +405,10 @@ export class ClusterMember {
   #findTopology(): void {
     const options = this.#options
     if ((this.topologyLog.topology ?? options.founds) === undefined) options.time.reset()
-    if (this.topologyLog.topology !== undefined) this.peers.adopt(this.topologyLog.topology)
-    else if (options.founds !== undefined) this.#found(options.founds)
+    if (this.topologyLog.topology !== undefined) {
+      this.#learn(this.topologyLog.topology)
+      this.peers.adopt(this.topologyLog.topology)
+    } else if (options.founds !== undefined) this.#found(options.founds)
     else if (options.isClusterNew === true) this.topologyLog.follow(options.seeds)
     // This node has no topology, but it may be a member that lost its data directory. The cluster
     // then counts on data that the node no longer has. So all partitions need a resync.
@@ -472,11 +491,11 @@ export class ClusterMember {
   }
 
   /**
-   * Changes the topology for a client. While too few voters are up, the change fails early and
-   * names them, because the client would time out long before the change does.
+   * Changes the topology for a client. It fails early if it cannot succeed here (change-guard.ts),
+   * because the client would time out long before the change does.
    */
   requestChange(apply: TopologyChange, done: ChangeDone): void {
-    this.change(apply, done, this.#changeGuard.abortWithoutMajority())
+    this.change(apply, done, this.#changeGuard.newAbortReason())
   }
 
   /** The barred voters, if they keep the cluster from changing. */
@@ -505,7 +524,7 @@ export class ClusterMember {
     this.reports.gather([...alive, ...waiting.map(({ nodeId }) => nodeId)], request, done)
   }
 
-  /** Returns a bucket of the current topology. */
+  /** Returns a bucket of the latest epoch that this node knows. */
   bucket(id: number): ResolvedBucket | undefined {
     return this.#buckets.get(id)
   }
@@ -629,13 +648,14 @@ export class ClusterMember {
     })
   }
 
-  /** Switches to another topology. */
-  #adopt(topology: Topology, before: Topology | undefined): void {
-    const { valueBytesMax = Limits.valueBytesDefault, sharedReplicaMap } = this.#options
-    this.wake()
-    // Other threads respond from their own replica as long as `sharedReplicaMap` allows it. Stop
-    // them first, or they could respond under the old epoch while this node acts under the new one.
-    sharedReplicaMap.clear()
+  /**
+   * Switches to the buckets and users of an epoch. They do not wait for the disk, or a node with a
+   * frozen file system would deny a new bucket, and accept a revoked token.
+   */
+  #learn(topology: Topology): void {
+    const { valueBytesMax = Limits.valueBytesDefault } = this.#options
+    const before = this.#latest
+    this.#latest = topology
     const { buckets, replicationFactor } = topology
     if (buckets !== before?.buckets || replicationFactor !== before.replicationFactor) {
       this.#buckets = new Map(
@@ -643,6 +663,17 @@ export class ClusterMember {
       )
       this.#chosenRecords.setBuckets(this.#buckets.values())
     }
+    this.#options.learned?.(topology)
+  }
+
+  /** Switches to another topology, which is stored. */
+  #adopt(topology: Topology, before: Topology | undefined): void {
+    const { sharedReplicaMap } = this.#options
+    this.wake()
+    // Other threads respond from their own replica as long as `sharedReplicaMap` allows it. Stop
+    // them first, or they could respond under the old epoch while this node acts under the new one.
+    sharedReplicaMap.clear()
+    if (topology !== this.#latest && topology.epoch >= (this.#latest?.epoch ?? 0)) this.#learn(topology)
     const { network, membership, reachability, speedOf } = this.peers
     this.#replicaMap = new TopologyReplicaMap(topology, this.#options.nodeId, reachability, speedOf, this.#replicaMap)
     this.peers.adopt(topology)

@@ -460,6 +460,7 @@ export type BucketAdmin = {
   find(name: string): ResolvedBucket | undefined
   /** Returns the error for a name that `find` does not know. */
   missing(name: string): SunwiseError
+  /** @throws NOT_READY on a member that does not know its cluster yet */
   all(): readonly ResolvedBucket[]
   /** Creates the bucket or changes its properties. `conflict` and `consistency` are immutable: CONFLICT. */
   put(

@@ -2,6 +2,9 @@
  * Manages the metadata on the node thread: buckets, users and tokens. A change gets a response once
  * the catalog has it and all threads use it. A single node decides changes itself. A cluster
  * decides them in its topology.
+ *
+ * The threads of a member have no buckets until it knows its cluster. Every request for data needs
+ * a bucket, so none can derive anything from the key or the settings that the node had before.
  */
 import { SunwiseError } from '../base/errors.ts'
 import type { EventOf } from '../base/events.ts'
@@ -38,6 +41,7 @@ export type Decision = { readonly refusal: TopologyRefusal | undefined; readonly
 
 export type MetadataRegistryOptions = {
   readonly record: NodeRecord
+  readonly isMember: boolean
   readonly valueBytesMax: number
   /** Decides a change, and resolves when the registry has adopted it (node-role.ts). */
   readonly decide: (change: MetadataChange) => Promise<Decision>
@@ -52,7 +56,10 @@ export type MetadataRegistryOptions = {
 
 export class MetadataRegistry {
   readonly #options: MetadataRegistryOptions
+  /** What the catalog has, and what the threads use. On a member, the latter may be ahead. */
   #stored: Metadata
+  #current: Metadata
+  #hasLearned = false
   #etagBase: number
   #usersVersion = 0
   /** Resolves when all changes so far have been stored, or have failed. */
@@ -60,18 +67,18 @@ export class MetadataRegistry {
 
   constructor(options: MetadataRegistryOptions) {
     this.#options = options
-    this.#stored = options.record.metadata()
+    this.#stored = this.#current = options.record.metadata()
     this.#etagBase = this.#stored.etagBase ?? 0
   }
 
-  /** The base that shards must use, or 0. On a member it may be ahead of `stored`. */
+  /** The base that shards must use, or 0. On a member it may be ahead of the catalog. */
   get etagBase(): number {
     return this.#etagBase
   }
 
   /** The metadata, with the properties of buckets that were requested. */
-  get stored(): Metadata {
-    return this.#stored
+  get current(): Metadata {
+    return this.#current
   }
 
   /** Incremented at each change of users or tokens. */
@@ -81,12 +88,11 @@ export class MetadataRegistry {
 
   /** The metadata as threads use it. Each bucket has the value size limit currently in force. */
   get inForce(): ThreadMetadata {
-    const { buckets, nextBucketId, redisBucket, users, tokens } = this.#stored
+    const { buckets, replicationFactor, redisBucket, users, tokens } = this.#current
     return {
-      buckets: buckets.map((bucket) =>
-        bucketInForce(bucket, this.#options.valueBytesMax, this.#stored.replicationFactor),
-      ),
-      bucketsBelow: nextBucketId,
+      knowsStore: !this.#options.isMember || this.#hasLearned,
+      buckets: buckets.map((bucket) => bucketInForce(bucket, this.#options.valueBytesMax, replicationFactor)),
+      storedBuckets: { live: new Set(this.#stored.buckets.map(({ id }) => id)), below: this.#stored.nextBucketId },
       redisBucket,
       etagBase: this.#etagBase,
       clusterVersion: this.#options.record.version.active,
@@ -98,7 +104,7 @@ export class MetadataRegistry {
 
   /** Once true, this stays true. */
   get hasUsers(): boolean {
-    return this.#stored.users.length > 0
+    return this.#current.users.length > 0
   }
 
   async ensureBuiltInBuckets(): Promise<void> {
@@ -121,7 +127,7 @@ export class MetadataRegistry {
       throw new SunwiseError('BAD_BUCKET', `Invalid bucket ${problem}`)
     }
     const isNamed = (bucket: { readonly name: string }): boolean => bucket.name === name
-    let [created, buckets] = [false, this.#stored.buckets]
+    let [created, buckets] = [false, this.#current.buckets]
     await this.#change(requester, (before) => {
       const after = checkBucket(before.buckets, name, condition) ?? withBucket(before, name, properties)
       created = !before.buckets.some(isNamed)
@@ -129,7 +135,7 @@ export class MetadataRegistry {
       return after
     })
     return {
-      bucket: bucketInForce(buckets.find(isNamed)!, this.#options.valueBytesMax, this.#stored.replicationFactor),
+      bucket: bucketInForce(buckets.find(isNamed)!, this.#options.valueBytesMax, this.#current.replicationFactor),
       created,
     }
   }
@@ -207,14 +213,24 @@ export class MetadataRegistry {
     return { refusal: await this.#apply(change, (after) => this.#useETagBase(after)), unconfirmed: [] }
   }
 
-  /** Replaces the metadata by what the cluster agreed on. */
+  /** Makes the threads use the latest metadata that the cluster has agreed on, without waiting for the disk. */
+  learn(agreed: Metadata): Promise<void> {
+    this.#hasLearned = true
+    return this.#use(this.#metadataOf(agreed))
+  }
+
+  /** Stores a copy of the metadata of a topology that is in the catalog, and switches to its ETag base. */
   async adopt(agreed: Metadata): Promise<void> {
-    const { replicationFactor, buckets, nextBucketId, redisBucket } = agreed
-    // The topology is stored already, and its new terms may begin before this method ends.
+    // New terms of the topology may begin before this method ends.
     this.#useETagBase(agreed)
+    await this.#apply(() => this.#metadataOf(agreed))
+  }
+
+  #metadataOf(agreed: Metadata): Metadata {
+    const { replicationFactor, buckets, nextBucketId, redisBucket, etagBase } = agreed
     // Undefined must replace the base that this node had before it joined.
-    const settings = { redisBucket, etagBase: agreed.etagBase as number }
-    await this.#apply(() => ({ replicationFactor, buckets, nextBucketId, ...settings, ...this.#usersOf(agreed) }))
+    const settings = { redisBucket, etagBase: etagBase as number }
+    return { replicationFactor, buckets, nextBucketId, ...settings, ...this.#usersOf(agreed) }
   }
 
   #useETagBase({ etagBase = 0 }: Metadata): void {
@@ -230,7 +246,7 @@ export class MetadataRegistry {
 
   /** A node keeps its own users while its cluster has none, because it must never become open. */
   #usersOf(agreed: UserSet): UserSet {
-    const { users, tokens } = agreed.users.length > 0 ? agreed : this.#stored
+    const { users, tokens } = agreed.users.length > 0 ? agreed : this.#current
     return { users, tokens }
   }
 
@@ -261,15 +277,19 @@ export class MetadataRegistry {
       const changed = change(before)
       if (isRefusal(changed)) return changed
       const after = { ...before, ...changed }
-      const hasOtherUsers = !isSameUsers(before, after)
       await this.#options.record.replaceMetadata(before, after)
       this.#stored = after
       onStored?.(after)
-      if (hasOtherUsers) this.#usersVersion++
-      await this.#options.changed(this.inForce)
+      await this.#use(this.#hasLearned ? this.#current : after)
       return undefined
     })
     this.#queue = result.catch(() => undefined)
     return result
+  }
+
+  #use(metadata: Metadata): Promise<void> {
+    if (!isSameUsers(this.#current, metadata)) this.#usersVersion++
+    this.#current = metadata
+    return this.#options.changed(this.inForce)
   }
 }

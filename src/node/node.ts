@@ -228,6 +228,7 @@ export class Node {
     this.#diskMonitor = this.#newDiskMonitor()
     this.metadata = new MetadataRegistry({
       record,
+      isMember,
       valueBytesMax: options.config.valueBytesMax,
       decide: (change) => this.#role.decideMetadata(change),
       checkUsersAllowed: () => this.#role.checkUsersAllowed(),
@@ -539,7 +540,7 @@ export class Node {
       counterMemory: this.metrics.counterMemory,
       diskTimeline: () => this.#diskMonitor.currentTimeline(this.time.clock.monotonicMs()),
       threadTimes: () => this.workers.threadTimes(),
-      buckets: () => this.metadata.stored.buckets,
+      buckets: () => this.metadata.current.buckets,
       logger: this.logger,
     })
   }

@@ -14,7 +14,7 @@ import { PartitionSizeCheck } from '../engine/shard/oversized-partition.ts'
 import { Shard } from '../engine/shard/shard.ts'
 import { publishStatistics } from '../engine/shard/shard-statistics.ts'
 import type { PinnedShard } from '../engine/storage/file-pin.ts'
-import { isRetired, type KnownBuckets, retiresMore } from '../engine/storage/known-buckets.ts'
+import { isRetired, retiresMore } from '../engine/storage/known-buckets.ts'
 import type { LogPosition } from '../engine/storage/log/log-group.ts'
 import { ControlWord, ShardState, shardMetricsOf } from '../engine/storage/shard-memory.ts'
 import { TableManifest } from '../engine/storage/tables/table-manifest.ts'
@@ -40,7 +40,6 @@ import type {
   ListenMode,
   NodeHandlers,
   ServingInit,
-  ThreadInit,
   ThreadMetadata,
   ToThread,
   WorkerData,
@@ -77,10 +76,6 @@ const fail = (error: unknown): void => post({ type: 'failed', error: describe(er
 const listenerCode = own.serving && import('./thread-listeners.ts')
 for (const { protocol } of own.serving?.listeners ?? []) void protocols[protocol]()
 
-function knownBuckets(init: Pick<ThreadInit, 'buckets' | 'bucketsBelow'>): KnownBuckets {
-  return { live: new Set(init.buckets.map((bucket) => bucket.id as number)), below: init.bucketsBelow }
-}
-
 const calls = new ThreadCalls<NodeHandlers, WorkerHandlers>(post, {
   recover,
   setMetadata,
@@ -95,7 +90,7 @@ const control = new Int32Array(memory.control)
 Atomics.store(control, ControlWord.runDelayFile, runDelayFile())
 // Responses to clients need Buffers. Small ones come from Node's pool.
 const runtime = new ThreadRuntime(init, calls, allocateTracked)
-let buckets = knownBuckets(init)
+let buckets = init.storedBuckets
 const controls = init.memories.map((shared) => new Int32Array(shared.control))
 let listeners: ThreadListeners | undefined
 /** Settles when the attempt to listen has ended. */
@@ -290,7 +285,7 @@ function recover(): ReturnType<WorkerHandlers['recover']> {
 
 function setMetadata(metadata: ThreadMetadata): void {
   const before = buckets
-  buckets = knownBuckets(metadata)
+  buckets = metadata.storedBuckets
   // Only a deleted bucket leaves data to reclaim.
   if (retiresMore(before, buckets)) shard.store.reclaimRetired()
   runtime.setMetadata(metadata)

@@ -1,49 +1,58 @@
 /** This thread's copy of the bucket table. The node thread, which owns the catalog, makes the changes. */
 import { SunwiseError } from '../base/errors.ts'
 import type { Clock } from '../env.ts'
+import { notJoined } from '../member/lifecycle/bootstrap-messages.ts'
+import type { MemberStatus } from '../member/lifecycle/lifecycle-options.ts'
 import type { RequestedBucketProperties } from '../model/bucket-shape.ts'
 import type { BucketAdmin, Callback, MetadataCondition, Requester, ResolvedBucket } from '../model/requests.ts'
 import type { AdminCalls } from './admin-calls.ts'
 import type { ThreadMetadata } from './messages.ts'
 
-type BucketMetadata = Pick<ThreadMetadata, 'buckets' | 'redisBucket' | 'etagBase'>
+type BucketMetadata = Pick<ThreadMetadata, 'knowsStore' | 'buckets' | 'redisBucket' | 'etagBase'>
+
+/** The state of a cluster member, as a thread sees it. */
+export type MemberProgress = { readonly memberStatus: MemberStatus; readonly currentUntilMs: number }
 
 export class BucketTable implements BucketAdmin {
   /** Incremented at each change. Code that caches a bucket must then look it up again. */
   version = 0
-  redisBucket: string
-  etagBase: number
+  redisBucket = ''
+  etagBase = 0
   /** Returns false if the node may have missed changes in its cluster. */
   #isCurrent: () => boolean = () => true
-  #byName: Map<string, ResolvedBucket>
+  #notJoined = (): SunwiseError => notJoined('waiting', '')
+  /** Undefined while a member does not know its cluster. */
+  #byName: Map<string, ResolvedBucket> | undefined
   readonly #calls: AdminCalls
 
-  constructor({ buckets, redisBucket, etagBase }: BucketMetadata, calls: AdminCalls) {
-    this.#byName = new Map(buckets.map((bucket) => [bucket.name, bucket]))
-    this.redisBucket = redisBucket
-    this.etagBase = etagBase
+  constructor(initial: BucketMetadata, calls: AdminCalls) {
     this.#calls = calls
+    this.replace(initial)
   }
 
   /**
    * Call this if the node is a cluster member. After the monotonic time `currentUntilMs`, it may
    * have missed new buckets, so `missing` no longer claims that a bucket does not exist.
+   * `initCommand` would found a cluster at this node.
    */
-  attachMember(status: { readonly currentUntilMs: number }, clock: Clock): void {
-    this.#isCurrent = () => clock.monotonicMs() < status.currentUntilMs
+  attachMember(state: MemberProgress, clock: Clock, initCommand = ''): void {
+    this.#isCurrent = () => clock.monotonicMs() < state.currentUntilMs
+    this.#notJoined = () => notJoined(state.memberStatus, initCommand)
   }
 
   find(name: string): ResolvedBucket | undefined {
-    return this.#byName.get(name)
+    return this.#byName?.get(name)
   }
 
   missing(name: string): SunwiseError {
+    if (this.#byName === undefined) return this.#notJoined()
     if (this.#isCurrent()) return new SunwiseError('BUCKET_NOT_FOUND', `There is no bucket "${name}"; create it first`)
     const message = `This node knows no bucket "${name}", but may have missed changes in its cluster; try again, or use another node`
     return new SunwiseError('NOT_READY', message)
   }
 
   all(): readonly ResolvedBucket[] {
+    if (this.#byName === undefined) throw this.#notJoined()
     return [...this.#byName.values()]
   }
 
@@ -74,10 +83,10 @@ export class BucketTable implements BucketAdmin {
     this.#calls.send({ op: 'raiseETags', backedUp, requester }, done)
   }
 
-  replace({ buckets, redisBucket, etagBase }: BucketMetadata): void {
+  replace({ knowsStore, buckets, redisBucket, etagBase }: BucketMetadata): void {
     this.version++
     this.etagBase = etagBase
     this.redisBucket = redisBucket
-    this.#byName = new Map(buckets.map((bucket) => [bucket.name, bucket]))
+    this.#byName = knowsStore ? new Map(buckets.map((bucket) => [bucket.name, bucket])) : undefined
   }
 }

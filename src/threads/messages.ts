@@ -10,6 +10,7 @@ import type { HashSeed } from '../base/hashing/key-hash.ts'
 import type { UserChange, UserSet } from '../cluster/topology/users.ts'
 import type { Compression, Durability } from '../config.ts'
 import type { PinnedShard } from '../engine/storage/file-pin.ts'
+import type { KnownBuckets } from '../engine/storage/known-buckets.ts'
 import type { LogPosition, LogSecret } from '../engine/storage/log/log-group.ts'
 import type { ShardMemory } from '../engine/storage/shard-memory.ts'
 import type { CatalogTables } from '../engine/storage/tables/table-catalog.ts'
@@ -29,9 +30,11 @@ export type ErrorMessage = { readonly code: ErrorCode; readonly message: string;
 
 /** The buckets, users and tokens, of which each serving thread has a copy. */
 export type ThreadMetadata = UserSet & {
+  /** False on a member that does not know its cluster yet. Its buckets are then hidden from clients. */
+  readonly knowsStore: boolean
   readonly buckets: readonly ResolvedBucket[]
-  /** Upper bound of all bucket ids assigned so far (exclusive). */
-  readonly bucketsBelow: number
+  /** The buckets in the catalog. A shard drops the data of a deleted bucket only once it is gone there. */
+  readonly storedBuckets: KnownBuckets
   /** The store's bucket for Redis database 0. */
   readonly redisBucket: string
   /** The store's ETag base, or 0. */

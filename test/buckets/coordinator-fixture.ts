@@ -9,7 +9,6 @@ import { Router } from '../../src/buckets/router.ts'
 import type { LocalShards } from '../../src/cluster/replica/local-shards.ts'
 import type { NodeSpeed, ReplicaMap } from '../../src/cluster/replica/replica-map.ts'
 import { ReplicaPlans } from '../../src/cluster/replica/replica-plan.ts'
-import { SharedReplicaMap } from '../../src/cluster/replica/shared-replica-map.ts'
 import { FrameKind } from '../../src/engine/frames/frame.ts'
 import { KeyRecord } from '../../src/engine/frames/key-record.ts'
 import { type Handler, RequestFlag, RequestFrame } from '../../src/engine/frames/request-frame.ts'
@@ -24,6 +23,7 @@ import { emptyVersionSet } from '../../src/model/versions/version-set.ts'
 import { promisedTermsOf } from '../cluster/replicas-double.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { bucketOf } from '../support/bucket.ts'
+import { keyedReplicaMap } from '../support/replica-map.ts'
 
 export const failure = (code: ErrorCode, outcome: Outcome = 'none'): SunwiseError =>
   new SunwiseError(code, 'Failed', { outcome })
@@ -155,7 +155,7 @@ export class CoordinatorFixture {
       ...common,
       member: self,
       // It is empty, so every request needs the coordinator.
-      sharedReplicaMap: new SharedReplicaMap(),
+      sharedReplicaMap: keyedReplicaMap(),
       service: this.coordinator,
       lists: { list: () => assert.fail('No list is expected') },
     })

@@ -16,6 +16,8 @@ function guardOf(barred: readonly number[], down: readonly number[]) {
     topologyLog: { topology, barred: barred.map(idOf), change },
     topology: () => topology,
     isAlive: (nodeId) => !down.map(idOf).includes(nodeId),
+    store: { stuckMs: 0 },
+    slowNodes: { hasHealthyPeer: true },
   })
   return { guard, state }
 }
@@ -50,7 +52,7 @@ test('ChangeGuard aborts a change after a second without a majority of the voter
   ]
   for (const each of cases) {
     const { guard, state } = guardOf([], each.down)
-    const abortReason = guard.abortWithoutMajority()
+    const abortReason = guard.newAbortReason()
     state.nowMs = each.afterMs
     assert.equal(abortReason() !== undefined, each.aborts, JSON.stringify(each))
   }

@@ -40,7 +40,7 @@ test('MetadataRegistry forgets its own ETag base when it adopts a cluster that h
   const record = new NodeRecord(new SimCatalog())
   await settled((done) => record.version.activate(record.version.supported.newest, done))
   const registry = registryWith({ record })
-  const agreed = registry.stored
+  const agreed = registry.current
   await registry.raiseETags(0, 0)
   assert.ok(registryWith({ record }).etagBase > 0)
   await registry.adopt(agreed)
@@ -79,7 +79,7 @@ test('MetadataRegistry never assigns or retires the reserved bucket id of hints'
   assert.equal(bucket.id, hintBucketId - 1)
   await assert.rejects(registry.putBucket('more', {}), { code: 'TOO_MANY_BUCKETS' })
   await registry.deleteBucket('last')
-  const known = { live: new Set<number>(), below: registry.stored.nextBucketId }
+  const known = { live: new Set<number>(), below: registry.current.nextBucketId }
   assert.equal(isRetired(known, bucket.id), true)
   assert.equal(isRetired(known, hintBucketId), false)
 })
@@ -95,13 +95,13 @@ test('MetadataRegistry keeps the limits on tokens, users and buckets under concu
   }
 
   await exceed(ClusterLimits.bucketsMax, (index) => registry.putBucket(`b${index}`, {}))
-  assert.equal(registry.stored.buckets.length, ClusterLimits.bucketsMax)
+  assert.equal(registry.current.buckets.length, ClusterLimits.bucketsMax)
   await exceed(ClusterLimits.usersMax, (index) =>
     registry.changeUsers({ type: 'putUser', name: `u${index}`, role: 'read', passwordHash: 'hash' }),
   )
-  assert.equal(registry.stored.users.length, ClusterLimits.usersMax)
+  assert.equal(registry.current.users.length, ClusterLimits.usersMax)
   await exceed(ClusterLimits.ownTokensMax, (index) => createToken(1 + index, true))
-  assert.equal(registry.stored.tokens.length, ClusterLimits.ownTokensMax)
+  assert.equal(registry.current.tokens.length, ClusterLimits.ownTokensMax)
   await exceed(ClusterLimits.tokensMax, (index) => createToken(100 + index, false))
-  assert.equal(registry.stored.tokens.length, ClusterLimits.tokensMax)
+  assert.equal(registry.current.tokens.length, ClusterLimits.tokensMax)
 })

@@ -7,6 +7,7 @@ import { testLog } from '../support/event-log.ts'
 export function registryWith(options: Partial<MetadataRegistryOptions> = {}): MetadataRegistry {
   const registry: MetadataRegistry = new MetadataRegistry({
     record: new NodeRecord(new SimCatalog()),
+    isMember: false,
     showETagBase: () => {},
     valueBytesMax: 2 ** 20,
     decide: (change) => registry.decideAlone(change),

@@ -41,7 +41,8 @@ test('ShardSupervisor.setMetadata() resolves when every running worker uses the 
   const metadata = {
     buckets: [],
     etagBase: 0,
-    bucketsBelow: 5,
+    knowsStore: true,
+    storedBuckets: { live: new Set<number>(), below: 5 },
     redisBucket: 'db0',
     clusterVersion: 2,
     users: [],

@@ -106,7 +106,7 @@ export class ResponseBuilder {
 
   /**
    * The hash under the cluster's key. Created on first use, because a joining node learns the
-   * cluster's key after its start.
+   * cluster's key after its start. Until then it has no buckets, so no request gets here.
    */
   get mac(): SipHash {
     this.#knownMac ??= new SipHash(this.#options.sharedReplicaMap.clusterKey)

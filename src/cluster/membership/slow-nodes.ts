@@ -48,6 +48,11 @@ export class SlowNodes {
     return this.#shedsClients
   }
 
+  /** Whether this node reaches a member that is not stalled. */
+  get hasHealthyPeer(): boolean {
+    return this.#options.peers().some((each) => this.stateOf(each) !== 'stalled')
+  }
+
   /** Whether any member is slow or stalled. */
   get hasAny(): boolean {
     return this.#declared.size > 0
@@ -85,9 +90,7 @@ export class SlowNodes {
     const ageMs = nowMs - (this.slownessOf()?.sinceMs ?? nowMs)
     const state = isStalled() ? 'stalled' : slowness && { ...slowness, ageMs }
     this.#stalledSinceMs = state === 'stalled' ? (this.#stalledSinceMs ?? nowMs) : undefined
-    this.#shedsClients =
-      nowMs - (this.#stalledSinceMs ?? nowMs) >= peerNoticeMs &&
-      peers().some((each) => this.stateOf(each) !== 'stalled')
+    this.#shedsClients = nowMs - (this.#stalledSinceMs ?? nowMs) >= peerNoticeMs && this.hasHealthyPeer
     if (state === undefined || nowMs < this.#declareAtMs) return
     this.#declareAtMs = nowMs + repeatMs
     const declaration = { type: 'declaration', state } as const

@@ -4,7 +4,7 @@
  * topology. Readers never wait for it: they query the node thread about partitions that are not
  * published.
  *
- *   0 u8[16] key of the cluster, for contexts: written before any partition is published
+ *   0 u8[16] key of the cluster, for contexts: written before any thread knows a bucket
  *  16 u32 for each partition, 0: query the node thread
  *       bits 0-2   number of replicas in this site that serve reads. This node is one of them
  *       bit 3      the cluster has no other member, and no other node ever held the partition
@@ -18,6 +18,7 @@
  * Shards record in their own memory whether they are running and which data they lack
  * (engine/storage/tables/reads/partition-flags.ts).
  */
+import { assert } from '../../base/assert.ts'
 import { acksNeeded, readSet } from '../../cluster/topology/replica-sets.ts'
 import { siteLookupOf } from '../../cluster/topology/sites.ts'
 import type { Topology } from '../../cluster/topology/topology.ts'
@@ -59,6 +60,7 @@ export class SharedReplicaMap {
 
   /** A copy of the cluster's key. */
   get clusterKey(): Uint8Array {
+    assert(this.#key.some(Boolean), "No request may run before the node has its cluster's key")
     return this.#key.slice()
   }
 

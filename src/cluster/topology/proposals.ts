@@ -13,7 +13,7 @@
  *              known, and the result says so
  *   too late   the change is abandoned at its deadline. If a voter was asked to accept it, it may
  *              still be made. The result says that, too
- *   aborted    the same happens earlier if the caller finds that no majority can be reached
+ *   aborted    the same happens earlier if the caller finds that the change cannot succeed here
  */
 
 import { assert } from '../../base/assert.ts'
@@ -60,11 +60,12 @@ export type ChangeOutcome =
 
 export type ChangeDone = (outcome: ChangeOutcome) => void
 
-/**
- * Called at each tick while a change waits. If it returns a text, the change fails with
- * QUORUM_NOT_MET and that message.
- */
-export type AbortReason = () => string | undefined
+type Failure = { readonly code: 'TIMEOUT' | 'QUORUM_NOT_MET' | 'OVERLOADED' | 'NOT_READY'; readonly message: string }
+
+/** Called at each tick while a change waits. If it returns a failure, the change ends with that. */
+export type AbortReason = () => Failure | undefined
+
+const tooLate: Failure = { code: 'TIMEOUT', message: 'The change did not reach a majority of the voters in time' }
 
 export type ProposalsOptions = {
   /**
@@ -255,13 +256,11 @@ export class Proposals {
 
   #endLate(): void {
     for (const pending of this.#queue) {
-      const reason = pending.abortReason?.()
-      if (reason === undefined && this.#nowMs < pending.deadlineMs) continue
+      const failure = pending.abortReason?.() ?? (this.#nowMs < pending.deadlineMs ? undefined : tooLate)
+      if (failure === undefined) continue
       const proposal = this.#proposal?.pending === pending ? this.#proposal : undefined
       if (proposal !== undefined) this.#drop(proposal)
-      const code = reason === undefined ? 'TIMEOUT' : 'QUORUM_NOT_MET'
-      const why = reason ?? 'The change did not reach a majority of the voters in time'
-      this.#settle(pending, failed(code, why, proposal?.isOut === true ? 'unknown' : 'none'))
+      this.#settle(pending, failed(failure.code, failure.message, proposal?.isOut === true ? 'unknown' : 'none'))
     }
   }
 
@@ -292,10 +291,6 @@ export function isSuccessor({ clusterId, epoch }: Topology, value: Uint8Array): 
   return next?.clusterId === clusterId && next.epoch === epoch + 1
 }
 
-export function failed(
-  code: 'TIMEOUT' | 'QUORUM_NOT_MET' | 'OVERLOADED' | 'NOT_READY',
-  message: string,
-  outcome: 'none' | 'unknown' = 'none',
-): ChangeOutcome {
+export function failed(code: Failure['code'], message: string, outcome: 'none' | 'unknown' = 'none'): ChangeOutcome {
   return { type: 'failed', error: new SunwiseError(code, message, { outcome }) }
 }

@@ -80,3 +80,30 @@ export class CatalogTopologyLogStore implements TopologyLogStore {
     this.#catalog.commit(edits, done)
   }
 }
+
+/** Tells for how long the saves of a store have made no progress. */
+export class TimedTopologyLogStore implements TopologyLogStore {
+  readonly #store: TopologyLogStore
+  readonly #nowMs: () => number
+  #pending = 0
+  #progressMs = 0
+
+  constructor(store: TopologyLogStore, nowMs: () => number) {
+    this.#store = store
+    this.#nowMs = nowMs
+  }
+
+  /** 0 while no save is pending. */
+  get stuckMs(): number {
+    return this.#pending === 0 ? 0 : this.#nowMs() - this.#progressMs
+  }
+
+  save(rows: TopologyLogRows, done: Done): void {
+    if (this.#pending++ === 0) this.#progressMs = this.#nowMs()
+    this.#store.save(rows, (error) => {
+      this.#pending--
+      this.#progressMs = this.#nowMs()
+      done(error)
+    })
+  }
+}

@@ -29,7 +29,7 @@
  *
  * The object has no thread, clock, disk or socket of its own: `receive` and `tick` drive it, `send`
  * transmits its messages, `store` makes its state durable. Nothing is adopted, sent or acknowledged
- * before it is durable here.
+ * before it is durable here. Only `learned` reports an epoch earlier, which is durable elsewhere.
  */
 
 import { assert } from '../../base/assert.ts'
@@ -137,6 +137,8 @@ export type TopologyLogOptions = {
    * an error the epoch is dropped.
    */
   activateVersion?(clusterVersion: number, done: Done): void
+  /** Called with a later epoch that another node has stored, before this one tries to. That may fail or hang. */
+  learned?(topology: Topology): void
   /** Called after this node has adopted another epoch. */
   changed?(topology: Topology, before: Topology | undefined): void
   /**
@@ -364,18 +366,18 @@ export class TopologyLog {
       return
     }
     const topology = decodeTopology(message.value)
-    if (topology?.clusterId === message.clusterId) this.#adopt(topology)
+    if (topology?.clusterId === message.clusterId) this.#adoptFetched(topology)
   }
 
   #onWhole(value: Uint8Array): void {
     const topology = decodeTopology(value)
-    if (topology?.clusterId === this.#topology!.clusterId) this.#adopt(topology)
+    if (topology?.clusterId === this.#topology!.clusterId) this.#adoptFetched(topology)
   }
 
   #onDelta(from: string, value: Uint8Array): void {
     const topology = this.#topology!
     const after = applyDelta(topology, this.digest, value)
-    if (after !== undefined) return this.#adopt(after)
+    if (after !== undefined) return this.#adoptFetched(after)
     // The delta starts from another epoch. If that is later, tell the sender which epoch this node
     // has. If it is earlier, the delta is old.
     if ((baseEpochOf(value) ?? 0) > topology.epoch) this.#sendHave(from)
@@ -391,6 +393,11 @@ export class TopologyLog {
     if (isLatest) return
     // A delta is useless to a node that has another topology of the same epoch.
     this.#send(from, isForked ? { type: 'whole', value: encodeTopology(own) } : this.#updateSince(epoch))
+  }
+
+  #adoptFetched(topology: Topology): void {
+    if (topology.epoch > (this.#topology?.epoch ?? 0)) this.#options.learned?.(topology)
+    this.#adopt(topology)
   }
 
   /** Stores an epoch, then makes it the current one. Ignores epochs that are not newer. */

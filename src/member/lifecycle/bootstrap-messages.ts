@@ -1,5 +1,13 @@
 /** Messages of a node that waits for a cluster, for its log, `/readyz` and clients. */
+import { SunwiseError } from '../../base/errors.ts'
 import { shellWord } from '../../base/suggestion.ts'
+import type { MemberStatus } from './lifecycle-options.ts'
+
+/** Returns the error for a request at a node that does not know its cluster yet. */
+export function notJoined(status: MemberStatus, initCommand: string): SunwiseError {
+  const why = status === 'noCluster' ? waitsForCluster(initCommand) : 'not yet a member of its cluster'
+  return new SunwiseError('NOT_READY', `This node is ${why}`)
+}
 
 /** Says how to found a cluster. `command` is the command to run, `listed` the addresses in --join. */
 export function waitsForCluster(command: string, listed: readonly string[] = []): string {

@@ -91,7 +91,7 @@ export type LifecycleOptions = Pick<EpochGateOptions, 'appliedEpoch' | 'usersVer
   readonly resources: () => MemberResources
   /** Called with the member that was made from those resources. */
   readonly opened: (member: ClusterMember) => void
-  /** Called when the node has switched to another epoch. */
+  /** Called when the node has stored another epoch, and switched to it. */
   readonly adopted: (topology: Topology) => void
   readonly statusChanged: (status: MemberStatus) => void
   /** Called at most once, when the process must stop. */

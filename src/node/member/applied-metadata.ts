@@ -22,11 +22,15 @@ const metadataFields = [
   'users',
   'tokens',
 ] as const
+const hasOtherMetadata = (topology: Topology, before: Topology | undefined): boolean =>
+  metadataFields.some((field) => topology[field] !== before?.[field])
 const usersProposalRetryMs = 5_000
 
 export class AppliedMetadata {
   readonly #options: AppliedMetadataOptions
+  /** The latest epoch that the node has stored, and the latest that it knows. */
   #topology: Topology | undefined
+  #learned: Topology | undefined
   /** The latest epoch whose metadata the workers use, and the latest that all threads use. */
   #workersEpoch = 0
   #epoch = 0
@@ -37,7 +41,7 @@ export class AppliedMetadata {
   adopted: Promise<void> = Promise.resolve()
   /**
    * False while a joining node has its cluster's topology, but its threads still use the node's own
-   * users and its own bucket for Redis database 0. Their requests must not reach the cluster.
+   * users. Their requests must not reach the cluster.
    */
   hasClusterMetadata: boolean
   /** The version of the users that all workers use. */
@@ -61,11 +65,25 @@ export class AppliedMetadata {
     else void this.#firstApplied.promise.then(action)
   }
 
+  /** Passes on the buckets and users of an epoch that may not be stored yet. */
+  learn(topology: Topology): void {
+    const { node, fail } = this.#options
+    const before = this.#learned
+    this.#learned = topology
+    if (!hasOtherMetadata(topology, before)) return
+    const isUsed = node.metadata.learn(topology)
+    const { usersVersion } = node.metadata
+    isUsed.then(() => {
+      this.usersVersion = Math.max(this.usersVersion, usersVersion)
+    }, fail)
+  }
+
+  /** Takes an epoch that is stored. It counts as applied only now, because a restart must not undo it. */
   adopt(topology: Topology): void {
     const { node, drainRequests, fail } = this.#options
     const before = this.#topology
     this.#topology = topology
-    if (metadataFields.some((field) => topology[field] !== before?.[field])) {
+    if (hasOtherMetadata(topology, before)) {
       this.adopted = node.metadata.adopt(topology)
       this.adopted.catch(fail)
     }
@@ -76,7 +94,6 @@ export class AppliedMetadata {
       this.#workersEpoch = topology.epoch
       this.hasClusterMetadata = true
       this.#firstApplied.resolve()
-      this.usersVersion = node.metadata.usersVersion
     }
     this.adopted.then(onAdopted, () => {})
   }
@@ -84,7 +101,7 @@ export class AppliedMetadata {
   /** Proposes this node's users, such as the admin from its file, if the cluster has none. */
   proposeOwnUsers(nowMs: number): void {
     const { node } = this.#options
-    const isDue = this.#topology?.users.length === 0 && node.metadata.hasUsers
+    const isDue = this.#learned?.users.length === 0 && node.metadata.hasUsers
     if (!isDue || nowMs < this.#nextUsersProposalMs) return
     if (this.#nextUsersProposalMs === 0) node.logger.emit('users.proposed', {})
     this.#nextUsersProposalMs = Number.POSITIVE_INFINITY

@@ -11,7 +11,7 @@ export function lifecycleRecordOf(node: Node): LifecycleRecord {
       clusterId: node.identity.clusterId,
       clusterKey: Buffer.from(node.identity.clusterKey, 'base64'),
     }),
-    metadata: () => node.metadata.stored,
+    metadata: () => node.metadata.current,
     isJoining: () => record.isJoining,
     putJoining: ({ clusterId, clusterKey }, done) => {
       const identity = { ...node.identity, clusterId, clusterKey: Buffer.from(clusterKey).toString('base64') }

@@ -6,7 +6,7 @@ import type { GatheredReports } from '../../cluster/reports.ts'
 import type { MetadataChange, Topology } from '../../cluster/topology/topology.ts'
 import { changeMetadata } from '../../cluster/topology/transitions.ts'
 import type { Handler, RequestFrame } from '../../engine/frames/request-frame.ts'
-import { waitsForCluster } from '../../member/lifecycle/bootstrap-messages.ts'
+import { notJoined } from '../../member/lifecycle/bootstrap-messages.ts'
 import type { EpochGate, SpreadChange } from '../../member/lifecycle/epoch-gate.ts'
 import type { MemberLifecycle } from '../../member/lifecycle/member-lifecycle.ts'
 import type { Callback, Requester } from '../../model/requests.ts'
@@ -59,9 +59,7 @@ export class MemberRequests implements NodeThread {
   }
 
   #notReady(): SunwiseError {
-    const why =
-      this.#lifecycle.member === undefined ? waitsForCluster(this.#initCommand) : 'not yet a member of its cluster'
-    return new SunwiseError('NOT_READY', `This node is ${why}`)
+    return notJoined(this.#lifecycle.status, this.#initCommand)
   }
 
   /** Runs the request frame of a client. */
@@ -123,7 +121,6 @@ export class MemberRequests implements NodeThread {
       gate.change((before) => changeMetadata(before, change), resolve),
     )
     if (outcome.type === 'failed') throw outcome.error
-    await this.#metadata.adopted
     if (outcome.type === 'decided' && unconfirmed.length > 0)
       this.#node.logger.emit('change.unconfirmed', { members: unconfirmed.join(', ') })
     return { refusal: outcome.type === 'refused' ? outcome.refusal : undefined, unconfirmed }

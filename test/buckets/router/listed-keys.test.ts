@@ -5,7 +5,6 @@ import { availableFormat } from '../../../src/buckets/available/request.ts'
 import { ResponseBuilder } from '../../../src/buckets/router/response-builder.ts'
 import type { Found } from '../../../src/cluster/found.ts'
 import { listedSetOf } from '../../../src/cluster/replica/replica-pages.ts'
-import { SharedReplicaMap } from '../../../src/cluster/replica/shared-replica-map.ts'
 import { KeyRecord } from '../../../src/engine/frames/key-record.ts'
 import { encodeSet } from '../../../src/engine/storage/portable-record.ts'
 import type { ListResponseKey, ReadResponse } from '../../../src/model/requests.ts'
@@ -15,6 +14,7 @@ import { JsonBytes } from '../../../src/server/http/responses/json-bytes.ts'
 import { appendListed } from '../../../src/server/http/routes/list-page.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { bucketOf } from '../../support/bucket.ts'
+import { keyedReplicaMap } from '../../support/replica-map.ts'
 import { seed } from '../../tier.ts'
 
 const bucket = bucketOf({ name: 'some' })
@@ -33,7 +33,7 @@ function setOf(versions: readonly Version[]): VersionSet {
 
 function setUp() {
   const clock = new SimClock()
-  const responses = new ResponseBuilder({ member: undefined, clock, sharedReplicaMap: new SharedReplicaMap() })
+  const responses = new ResponseBuilder({ member: undefined, clock, sharedReplicaMap: keyedReplicaMap() })
   const foundOf = (set: VersionSet, index: number): Found => {
     const record = listedSetOf(encodeSet(set, actors))
     const live = set.versions.filter(({ expiresAtMs }) => expiresAtMs !== 1)

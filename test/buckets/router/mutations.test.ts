@@ -6,7 +6,6 @@ import { availableFormat, stampedMutation } from '../../../src/buckets/available
 import { Mutations } from '../../../src/buckets/router/mutations.ts'
 import { ResponseBuilder } from '../../../src/buckets/router/response-builder.ts'
 import { writerOf } from '../../../src/buckets/strong/idempotency.ts'
-import { SharedReplicaMap } from '../../../src/cluster/replica/shared-replica-map.ts'
 import { KeyRecord } from '../../../src/engine/frames/key-record.ts'
 import type { WriteRequestOptions } from '../../../src/model/requests.ts'
 import { partitionOfKey } from '../../../src/model/slots.ts'
@@ -18,6 +17,7 @@ import { emptyVersionSet } from '../../../src/model/versions/version-set.ts'
 import { operationOf, putOf } from '../../model/versions/strong/requests.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { bucketOf } from '../../support/bucket.ts'
+import { keyedReplicaMap } from '../../support/replica-map.ts'
 
 const key = Buffer.from('key')
 const puts = [putOf('key', 'v')]
@@ -29,7 +29,7 @@ function accepted(mutation: Mutation | SunwiseError): Mutation {
 
 function fixture(bucket = bucketOf({ replicationFactor: 3 }), seed = 'node') {
   const clock = new SimClock()
-  const responses = new ResponseBuilder({ member: 'a', clock, sharedReplicaMap: new SharedReplicaMap() })
+  const responses = new ResponseBuilder({ member: 'a', clock, sharedReplicaMap: keyedReplicaMap() })
   const mutations = new Mutations({ clock, random: new SeededRandom(seed), mac: () => responses.mac })
   const put = (options: WriteRequestOptions) => ({ op: 'put', key, value: key, options }) as const
   const parts = { clock, mutations, responses }

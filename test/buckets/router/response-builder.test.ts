@@ -2,7 +2,6 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { availableFormat } from '../../../src/buckets/available/request.ts'
 import { ResponseBuilder } from '../../../src/buckets/router/response-builder.ts'
-import { SharedReplicaMap } from '../../../src/cluster/replica/shared-replica-map.ts'
 import { Limits } from '../../../src/config.ts'
 import { KeyRecord } from '../../../src/engine/frames/key-record.ts'
 import { partitionOfKey } from '../../../src/model/slots.ts'
@@ -10,12 +9,13 @@ import { decodeContext } from '../../../src/model/versions/context.ts'
 import { emptyVersionSet } from '../../../src/model/versions/version-set.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { bucketOf } from '../../support/bucket.ts'
+import { keyedReplicaMap } from '../../support/replica-map.ts'
 
 test('A read of a key that 500 actors wrote returns a bounded context that covers its value', () => {
   const responses = new ResponseBuilder({
     member: undefined,
     clock: new SimClock(),
-    sharedReplicaMap: new SharedReplicaMap(),
+    sharedReplicaMap: keyedReplicaMap(),
   })
   const key = Uint8Array.of(1)
   const vector = Array.from({ length: 500 }, (_, actor) => ({ actor, counter: 9 }))
@@ -52,7 +52,7 @@ test('A read of a key that 500 actors wrote returns a bounded context that cover
 })
 
 test('A kept response has the context and the ETag of a borrowed one, even after its record was overwritten', () => {
-  const options = { member: undefined, clock: new SimClock(), sharedReplicaMap: new SharedReplicaMap() }
+  const options = { member: undefined, clock: new SimClock(), sharedReplicaMap: keyedReplicaMap() }
   const responses = new ResponseBuilder(options)
   const actors = { lowOf: (index: number) => 0xffff_fff0 + index, highOf: (index: number) => 2 ** 31 - index }
   const [bucket, key, record] = [bucketOf({ name: 'some' }), new Uint8Array(3), new KeyRecord()]

@@ -51,7 +51,7 @@ test('The log has a failed change only if it may still take effect', async () =>
   let outcome: Outcome
   const { registry, lines } = registryOf({
     decide: async (change) => {
-      change(registry.stored)
+      change(registry.current)
       throw new SunwiseError('TIMEOUT', 'Too few voters responded', { outcome })
     },
   })

@@ -3,10 +3,13 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
+import { connect } from '../../../src/client/connect.ts'
 import { ThreadLimits } from '../../../src/config.ts'
 import { ControlClient } from '../../../src/node/data-directory/control-socket.ts'
+import { succeed } from '../../cli/run-command.ts'
 import { LoopDisks, lacksLoopDisks } from '../../support/loop-disks.ts'
-import { until, within } from '../../support/wait.ts'
+import { temporaryDirectory } from '../../support/temporary-directory.ts'
+import { patient, until, within } from '../../support/wait.ts'
 import { foundCluster } from '../found-cluster.ts'
 import { pathOf, problemOf, ServerProcess } from '../server-process.ts'
 
@@ -56,6 +59,42 @@ test('Members keep their time limits while their file systems are frozen (nightl
     assert.doesNotMatch(server.stderr, /shard\.crashed/)
   }
 })
+
+test(
+  'A member with a frozen file system follows buckets and users, and passes changes on (slow)',
+  options,
+  async () => {
+    await using held = new AsyncDisposableStack()
+    const disks = held.use(await LoopDisks.create('ext4', ['n1']))
+    const root = temporaryDirectory()
+    const flags = ['--shards', '1', '--insecure']
+    const servers = await foundCluster(held, [
+      { directory: join(disks.pathOf('n1'), 'data'), wrapper: disks.wrapper, flags },
+      { directory: join(root, 'n2'), flags },
+      { directory: join(root, 'n3'), flags },
+    ])
+    const [frozen, healthy] = servers
+    const command = (line: string, input?: string) => succeed(`${line} --data-dir ${join(root, 'n2')}`, input)
+    await command('user add root --role admin', 'open sesame')
+    const createToken = async () => JSON.parse((await command('token create root -o json')).output)
+    const [revoked, kept] = [await createToken(), await createToken()]
+    const send = ({ token }: { token: string }, method: string, path: string, body?: string) =>
+      frozen.request(method, path, body, { authorization: `Bearer ${token}`, 'content-type': 'application/json' })
+    assert.equal((await send(revoked, 'GET', '/v1/buckets')).status, 200)
+
+    using _ = disks.freeze('n1')
+    await using client = connect({ endpoints: [frozen.ready.http, healthy.ready.http], token: kept.token, ...patient })
+    const refused = problemOf(await send(kept, 'PUT', '/v1/buckets/refused', '{}'))
+    assert.deepEqual([refused.code, refused.outcome], ['NOT_READY', 'none'])
+    await client.putBucket('carts')
+    await command(`token revoke ${revoked.id}`)
+    const created = await createToken()
+    await until('the node knows the new token', async () => (await send(created, 'GET', '/v1/buckets')).status === 200)
+    assert.equal((await send(revoked, 'GET', '/v1/buckets')).status, 401)
+    await until('the node writes', async () => (await send(created, 'PUT', '/v1/kv/carts/ada', '1')).status === 204)
+    assert.equal((await send(created, 'GET', '/v1/buckets/refused')).status, 404)
+  },
+)
 
 test('A single server continues after its file system was frozen (nightly)', options, async () => {
   await using disks = await LoopDisks.create('ext4', ['n1'])

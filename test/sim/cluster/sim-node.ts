@@ -36,11 +36,13 @@ import type { BoundsOracle } from './checkers/bounds-oracle.ts'
 import { forceFlush } from './cold-keys.ts'
 import { DiskLimit } from './disk-limit.ts'
 import { simRecordOf } from './lifecycle/sim-record.ts'
+import { ServingThread } from './serving-thread.ts'
 import { giveMemory, takeMemory } from './shard-memories.ts'
 import { SimMachine } from './sim-machine.ts'
 import { isOfLifecycle } from './sim-network.ts'
 import { hashSeed, iterationMsMax, noBuckets, type ShardThread, SimShardHost, tinyMemory } from './sim-shard-host.ts'
 
+/** The key of the cluster in runs that do not found one. */
 export const clusterKey = new Uint8Array(16).fill(7)
 
 /** The id of the cluster in runs that do not found one. */
@@ -76,6 +78,7 @@ export type Run = {
   readonly sharedReplicaMap: SharedReplicaMap
   /** Returns the coordinator of another thread. It drops what it cannot read by itself. */
   readonly ownReads: () => Router
+  readonly servingThread: ServingThread
   readonly thread: ShardThread
 }
 
@@ -192,6 +195,11 @@ export class SimNode extends SimMachine {
     return this.#run.ownReads()
   }
 
+  get servingThread(): ServingThread {
+    assert.ok(this.#run !== undefined, `${this.name} is up`)
+    return this.#run.servingThread
+  }
+
   /** Starts the node from its disk. */
   start(): void {
     assert.ok(this.#run === undefined, `${this.name} is down`)
@@ -237,6 +245,9 @@ export class SimNode extends SimMachine {
     }
     const { stabilityPauseMs = 2 * this.exchangePauseMs } = this
     const pauses = new PauseMonitor(clock)
+    const ofThread = { ...common, member: this.nodeId, sharedReplicaMap, localShards: new LocalShards(common) }
+    const random = new SeededRandom(`serving ${this.nodeId} ${this.starts}`)
+    const servingThread = new ServingThread(() => lifecycle, { ...ofThread, random })
     const resources = (): MemberResources => ({
       ...common,
       crc32,
@@ -264,6 +275,7 @@ export class SimNode extends SimMachine {
       hintBytesMax: this.options.hintBytesMax,
       leadershipWaitMs: this.options.leadershipWaitMs,
       sharedReplicaMap,
+      learned: (topology) => servingThread.learn(topology),
       // As between a worker and the node thread, anything may happen before a group is sent. Some
       // groups are sent at once, as full ones are, so that faults can also strike between two keys.
       defer: (flush) => {
@@ -293,17 +305,14 @@ export class SimNode extends SimMachine {
     let worker: Router | undefined
     const ownReads = (): Router => {
       worker ??= new Router({
-        ...common,
+        ...ofThread,
         random: { u32: () => 0, fill: () => {} },
-        member: this.nodeId,
-        sharedReplicaMap,
-        localShards: new LocalShards(common),
         service: { submit: () => {} },
         lists: { list: () => {} },
       })
       return worker
     }
-    const run: Run = { lifecycle, pauses, time, clock, links, sharedReplicaMap, ownReads, thread }
+    const run: Run = { lifecycle, pauses, time, clock, links, sharedReplicaMap, ownReads, servingThread, thread }
     const failure = this.reads.as('background', () => this.#shardHost.open(run))
     if (failure !== undefined) {
       giveMemory(this.#shardHost.memoryPlan, memory, Number.POSITIVE_INFINITY)
@@ -323,7 +332,8 @@ export class SimNode extends SimMachine {
     catalog: Catalog,
   ): Pick<LifecycleOptions, 'wanted' | 'record' | 'network' | 'findDuplicateAt' | 'failed'> {
     const { host, send } = this.options
-    const record = simRecordOf(catalog, { clusterId: host === undefined ? presetClusterId : this.nodeId, clusterKey })
+    const own = { clusterId: this.nodeId, clusterKey: new TextEncoder().encode(this.nodeId) }
+    const record = simRecordOf(catalog, host === undefined ? { clusterId: presetClusterId, clusterKey } : own)
     if (host !== undefined) {
       const { wanted, findDuplicateAt, failed, address, versionWith, setCluster } = host
       return { wanted, record, network: () => ({ address, versionWith, setCluster, send }), findDuplicateAt, failed }

@@ -5,6 +5,7 @@ import { invariantsOf } from '../../../../src/cluster/topology/invariants.ts'
 import { isDriver } from '../../../../src/cluster/topology/move-driver.ts'
 import { changeHealAfter, changeMembers } from '../../../../src/cluster/topology/transitions.ts'
 import { lowerLimits } from '../../../support/limits.ts'
+import { checkActAsOne } from '../lifecycle/early-requests.ts'
 import type { Flags, LifecycleNode } from '../lifecycle/lifecycle-cluster.ts'
 import { healAfterMs, UnattendedCluster } from './unattended-cluster.ts'
 
@@ -33,6 +34,18 @@ test('Healing: the log says when a member will be evicted, why the cluster waits
     linesOf(driver, 'member.evicted').join('\n'),
     new RegExp(`^${name} is evicted, because it stayed down.*$`),
   )
+})
+
+test('Healing: a node that joins again after its eviction acts like the other members (slow)', () => {
+  using cluster = new UnattendedCluster('alike')
+  const nodes = cluster.foundWith(plain(4))
+  const [, , , node] = nodes as Four
+  checkActAsOne(cluster, nodes, 'before')
+  const mend = cluster.separate([node])
+  cluster.untilEvicted(node)
+  mend()
+  cluster.settle(nodes)
+  checkActAsOne(cluster, nodes, 'after')
 })
 
 test('Healing: nobody is evicted while it is off (slow)', () => {

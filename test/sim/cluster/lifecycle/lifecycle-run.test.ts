@@ -15,6 +15,15 @@ test('Lifecycle: a seed repeats its run, with faults and acknowledged writes (sl
   assert.equal(runLifecycle(`${lifecyclePrefix}2`).hash, hash)
 })
 
+test('Lifecycle: the requests of a node that has not joined leave nothing behind (slow)', () => {
+  for (const story of ['join', 'found'] as const) {
+    using run = new LifecycleRun('early')
+    run.faultAt = () => undefined
+    run.play(story)
+    assert.ok(run.earlyRequests.length > 0 && run.earlyRequests.every(({ isDone }) => isDone))
+  }
+})
+
 /** Runs a story once for each kind of step of a node, with a power cut right after that step. */
 function cutPowerAtEach(story: Story, pattern: RegExp): void {
   const play = (at: string | undefined): string[] => {

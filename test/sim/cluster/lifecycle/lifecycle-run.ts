@@ -2,7 +2,7 @@
  * One run of a story, such as "a node joins", while a client writes and reads. Faults strike right
  * after the steps of the nodes: a change of state, the start or the end of a save, or a message.
  * Each fault ends by itself. The story must then end too, and every acknowledged write must be
- * there.
+ * there. Nodes that have not joined get every kind of request, and must later act like all others.
  */
 import assert from 'node:assert/strict'
 import type { MemberIntent } from '../../../../src/cluster/admin-requests.ts'
@@ -10,6 +10,7 @@ import { isWaiting } from '../../../../src/cluster/topology/waiting-nodes.ts'
 import { sumOfCounts } from '../../../support/counts.ts'
 import { TraceHash } from '../checkers/trace-hash.ts'
 import type { ClusterSimResult } from '../cluster-sim.ts'
+import { checkActAsOne, sendEarlyRequests } from './early-requests.ts'
 import { keyOf, LifecycleCluster, type LifecycleNode, type Reply } from './lifecycle-cluster.ts'
 
 export const lifecyclePrefix = 'life-'
@@ -109,6 +110,7 @@ export class LifecycleRun extends LifecycleCluster {
   }[] = []
   readonly writes: Reply<unknown>[] = []
   readonly #reads: { readonly key: string; readonly reply: Reply<boolean> }[] = []
+  readonly earlyRequests: Reply<unknown>[] = []
   readonly #strikesOneIn = this.random.pick([12, 40, 100])
   #healedMs = 0
   #isOver = false
@@ -135,6 +137,12 @@ export class LifecycleRun extends LifecycleCluster {
         return result === true
       })
     }
+    checkActAsOne(this, members)
+    for (const { isDone, error } of this.earlyRequests)
+      assert.ok(
+        !isDone || error?.code === 'NOT_READY',
+        `early: a node outside its cluster has responded ${error?.code}`,
+      )
     for (const { failure } of this.nodes) assert.ifError(failure)
   }
 
@@ -218,6 +226,8 @@ export class LifecycleRun extends LifecycleCluster {
   // Faults.
 
   #onStep(node: LifecycleNode, step: string): void {
+    if (step.endsWith(': begins') && node.sim.lifecycle.member === undefined && !node.sim.isPaused)
+      this.earlyRequests.push(...sendEarlyRequests(node))
     if (this.#isOver || this.strikes.length >= faultsMax) return
     const count = (this.steps.get(step) ?? 0) + 1
     this.steps.set(step, count)

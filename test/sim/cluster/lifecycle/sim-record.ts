@@ -2,18 +2,23 @@
 import type { Catalog } from '../../../../src/env.ts'
 import type { LifecycleRecord } from '../../../../src/member/lifecycle/lifecycle-options.ts'
 
+const keyBytes = 16
+
 /** `own`: the cluster that the node would found. */
 export function simRecordOf(catalog: Catalog, own: ReturnType<LifecycleRecord['cluster']>): LifecycleRecord {
   return {
     isEmpty: () => true,
     cluster: () => {
       const joined = catalog.get('joining')
-      return joined === undefined ? own : { ...own, clusterId: new TextDecoder().decode(joined) }
+      if (joined === undefined) return own
+      return { clusterKey: joined.slice(0, keyBytes), clusterId: new TextDecoder().decode(joined.subarray(keyBytes)) }
     },
     metadata: () => ({}),
     isJoining: () => catalog.get('joining') !== undefined,
-    putJoining: ({ clusterId }, done) =>
-      catalog.commit([{ op: 'put', key: 'joining', value: new TextEncoder().encode(clusterId) }], done),
+    putJoining: ({ clusterKey, clusterId }, done) => {
+      const value = Uint8Array.of(...clusterKey, ...new TextEncoder().encode(clusterId))
+      catalog.commit([{ op: 'put', key: 'joining', value }], done)
+    },
     wasMember: () => catalog.get('member') !== undefined,
     putMember: (done) => catalog.commit([{ op: 'put', key: 'member', value: new Uint8Array(0) }], done),
   }
