@@ -29,6 +29,9 @@ export class PauseDetector {
   #pausedMs = 0
   #stopTicks: (() => void) | undefined
   #latestPauseMs = 0
+  #polledAtMs = 0
+  #startedAtMs = 0
+  #arrivals = 0
   #iterations = 0
   #isQuiet = true
   #quietIterations = 0
@@ -43,7 +46,8 @@ export class PauseDetector {
   }
 
   start(): void {
-    this.#pausedMs = this.#pauses.pausedMs(this.#clock.monotonicMs())
+    this.#polledAtMs = this.#clock.monotonicMs()
+    this.#pausedMs = this.#pauses.pausedMs(this.#polledAtMs)
     this.#stopTicks = onIdleTicks(() => {
       this.#pauses.tick()
       this.poll()
@@ -57,7 +61,9 @@ export class PauseDetector {
 
   /** Updates `isCatchingUp`. Call this before handling input. */
   poll(): void {
-    const pauseMs = this.#pauses.pausedMs(this.#clock.monotonicMs()) - this.#pausedMs
+    const ranAtMs = this.#polledAtMs
+    this.#polledAtMs = this.#clock.monotonicMs()
+    const pauseMs = this.#pauses.pausedMs(this.#polledAtMs) - this.#pausedMs
     this.#pausedMs += pauseMs
     // Without `#stopTicks`, the detector has not started yet or has stopped.
     if (pauseMs < pauseMsMin || this.#stopTicks === undefined) return
@@ -65,8 +71,26 @@ export class PauseDetector {
     this.#latestPauseMs = this.isCatchingUp ? this.#latestPauseMs + pauseMs : pauseMs
     this.#iterations = 0
     this.#quietIterations = 0
-    if (!this.isCatchingUp) setImmediate(this.#iterationEnds)
+    if (this.isCatchingUp) return
     this.isCatchingUp = true
+    this.#startedAtMs = ranAtMs
+    this.#arrivals = 0
+    setImmediate(this.#iterationEnds)
+  }
+
+  /** How long input that is read now may have waited: since the thread last ran before its pause, or not at all. */
+  get waitedMs(): number {
+    return this.isCatchingUp ? this.#clock.monotonicMs() - this.#startedAtMs : 0
+  }
+
+  /** The sum of the thread's pauses, without those through which such input may have waited. */
+  get earlierPausedMs(): number {
+    return this.#pausedMs - (this.isCatchingUp ? this.#latestPauseMs : 0)
+  }
+
+  /** Returns the place of a chunk among all input that has waited through the pause, or 0. */
+  nextArrival(): number {
+    return this.isCatchingUp ? this.#arrivals++ : 0
   }
 
   /** Call this for each new connection. */

@@ -24,10 +24,10 @@ export const bugs: readonly Bug[] = [
     },
   },
   {
-    name: 'starts the Redis writes of a client that left during a pause',
+    name: 'starts the Redis writes of a client that left during a long pause',
     test: {
       file: connection,
-      name: 'Redis connection: after a pause, only writes of clients that are still connected are applied',
+      name: 'Redis connection: writes outlast a short pause, but after a long one they are refused or dropped',
     },
     plant: () => wrap(PauseDetector, 'poll', () => {}),
   },

@@ -53,7 +53,7 @@ export type RedisClient = ScheduledConnection & {
     import('node:net').Socket,
     'localAddress' | 'localPort' | 'remoteAddress' | 'remotePort' | 'destroy'
   >
-  /** Aborts when the running commands must stop. EXEC may replace it (exec-signal.ts). */
+  /** Aborts when the running commands must stop. EXEC may replace it (commands/transactions.ts). */
   signal: ClientSignal
   /** Whether the client has closed its side. It may still read, unless the connection `isLost`. */
   readonly hasEnded: boolean

@@ -3,9 +3,12 @@
  * (buckets/router/late-writes.ts).
  *
  * Such a write takes the time at which the connection's last input arrived, because that precedes
- * the close. But in `SET k 1`, `SET k 2`, the first write may have taken a later stamp while the
- * connection was open, and the second must still replace it. So the connection remembers the stamps
- * of its own writes since that input.
+ * the close. Input that has waited through a pause of the thread counts as having arrived at the
+ * pause's start.
+ *
+ * But in `SET k 1`, `SET k 2`, the first write may have taken a later stamp while the connection was
+ * open, and the second must still replace it. So the connection remembers the stamps of its own
+ * writes since that input.
  */
 import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
@@ -15,6 +18,8 @@ import type { LateStamps } from '../../model/requests.ts'
 const ownWritesMax = 32 * 1024
 /** Approximate memory of one remembered write. */
 const ownWriteBytes = 16
+/** The microseconds that order the input of one pause. They must stay within its first millisecond. */
+const placeMax = 400
 
 export class ConnectionStamps implements LateStamps {
   isClosed = false
@@ -37,10 +42,11 @@ export class ConnectionStamps implements LateStamps {
   /**
    * Call this for each chunk of input. If the connection `isBehind`, the chunk has waited in the
    * socket, and the client may have closed meanwhile. It then keeps the time of the earlier input.
+   * After a pause, the chunk may have waited for `waitedMs`, and has a `place` among the others.
    */
-  onInput(isBehind: boolean): void {
+  onInput(isBehind: boolean, waitedMs = 0, place = 0): void {
     // The clock has whole milliseconds. The middle of one is above the stamps that were taken in it.
-    const nowUs = 1000 * Math.floor(this.#clock.epochMs()) + 500
+    const nowUs = 1000 * Math.floor(this.#clock.epochMs() - waitedMs) + 500 + Math.min(place, placeMax)
     const count = this.#ownWrites.length / 2
     if (isBehind && count < ownWritesMax && nowUs - this.#inputUs < 1000 * Limits.timeoutMsDefault) return
     this.#inputUs = Math.max(nowUs, this.#latestOwnUs)

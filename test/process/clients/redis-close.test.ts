@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
+import { idleTickMs } from '../../../src/os/ticker.ts'
 import { commandText, type Resp, RespClient } from '../../support/redis.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { until, within } from '../../support/wait.ts'
@@ -40,7 +41,7 @@ async function droppedEndsAt(server: ServerProcess): Promise<string | undefined>
 
 /**
  * Calls `send` with a new tag, and waits until its last command has written the key `end` of that
- * tag. Returns the tag. A busy machine can pause the node or use up the time limit. The node must
+ * tag. Returns the tag. A busy machine can use up the time limit. The node must
  * then drop the commands and count them. Such a round shows nothing, so another follows.
  */
 async function runToEnd(server: ServerProcess, reader: RespClient, send: (tag: string) => unknown): Promise<string> {
@@ -134,6 +135,32 @@ for (const [setup, start] of Object.entries(setups)) {
           const expected = keysFor(tag).map((_, at) => (at % 6 === 0 ? null : at === 1 ? 'again' : 'second'))
           assert.deepEqual(await reader.call('MGET', ...keysFor(tag)), expected)
         }
+      })
+
+      test(`${kind}: commands that are sent to a paused node run, although their client closes`, async () => {
+        using other = await connectTo(last, database)
+        const tag = await runToEnd(first, other, async (tag) => {
+          const keys = keysOf(tag, 4)
+          await callAll(other, setsOf(keys, 'before'))
+          const late = [...setsOf(keys.slice(0, 3), 'late'), `DEL ${tag}3`, `SET ${tag}4 late`]
+          const later = [`SET ${tag}0 later`, `DEL ${tag}1`, `SET ${tag}3 later`, `DEL ${tag}4`]
+          // A thread dates its pause from its last tick, which must follow the first writes.
+          await delay(2 * idleTickMs)
+          first.signal('SIGSTOP')
+          let written: Promise<unknown> | undefined
+          try {
+            await sendAndClose(first, textOf([`SELECT ${database}`, ...late, ...endOf(tag)]))
+            await delay(2)
+            if (kind !== 'strong') written = callAll(other, later)
+            await delay(500)
+          } finally {
+            first.signal('SIGCONT')
+          }
+          await written
+        })
+        const expected =
+          kind === 'strong' ? ['late', 'late', 'late', null, 'late'] : ['later', null, 'late', 'later', null]
+        assert.deepEqual(await other.call('MGET', ...keysOf(tag, 5)), expected)
       })
 
       if (kind === 'strong') continue

@@ -76,21 +76,24 @@ test('Redis connection: a client that closes its side still gets its replies', a
   await within('the connection closes', client.closed)
 })
 
-test('Redis connection: after a pause, only writes of clients that are still connected are applied', async () => {
+test('Redis connection: writes outlast a short pause, but after a long one they are refused or dropped', async () => {
   await using harness = await RedisHarness.start()
+  using closes = await harness.connect()
   using gone = await harness.connect()
   using waits = await harness.connect()
-  for (const client of [gone, waits]) await client.call('GET', 'a')
-  gone.socket.end('SET gone 1\r\n')
+  for (const client of [closes, gone, waits]) await client.call('GET', 'a')
+  closes.socket.end('SET closes 1\r\n')
   const reply = waits.call('SET', 'waits', 1)
   harness.offsetMs += 2 * pauseMsMin
   assert.equal(await reply, 'OK')
-  await within('the connection closes', gone.closed)
+  await within('the connection closes', closes.closed)
+  gone.socket.end('SET gone 1\r\n')
   const late = pipeline(waits, 'SET late 1', 'GET waits')
   harness.offsetMs += Limits.timeoutMsDefault
+  await within('the connection closes', gone.closed)
   assert.match(errorIn((await late)[0]), /^TRYAGAIN The node was paused/)
   assert.equal((await late)[1], '1')
-  assert.deepEqual([...harness.contents.keys()], ['waits'])
+  assert.deepEqual([...harness.contents.keys()].sort(), ['closes', 'waits'])
   assert.equal(await waits.call('SET', 'later', 1), 'OK')
 })
 

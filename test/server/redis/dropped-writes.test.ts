@@ -31,9 +31,13 @@ async function start(certificate?: ServerCertificate): Promise<RedisHarness> {
   return harness
 }
 
-function pause({ pauses }: RedisHarness): void {
-  const sumMs = pauses.pausedMs(0) + 2 * pauseMsMin
-  pauses.pausedMs = () => sumMs
+const shortMs = 2 * pauseMsMin
+
+/** By default, the pause outlasts the time limit of a closed connection. */
+function pause(harness: RedisHarness, durationMs = Limits.timeoutMsDefault + 1): void {
+  const sumMs = harness.pauses.pausedMs(0) + durationMs
+  harness.pauses.pausedMs = () => sumMs
+  harness.offsetMs += durationMs
 }
 
 /** Starts a server that holds its writes back, and sends commands until the first write has arrived. */
@@ -103,7 +107,20 @@ for (const [name, close] of Object.entries(closes)) {
     assert.deepEqual(refusals(), {})
   })
 
-  test(`Closed connection: after ${name} and a pause, the rest is dropped and counted`, async () => {
+  test(`Closed connection: a short pause before or after ${name} drops nothing`, async () => {
+    for (const isBefore of [true, false]) {
+      const { harness, client, refusals } = await begin(tagged(30))
+      await using _ = harness
+      const closing = close(client.socket)
+      if (!isBefore) await closing
+      pause(harness, shortMs)
+      await closing
+      await release(harness)
+      assert.deepEqual([harness.contents.size, refusals()], [30, {}])
+    }
+  })
+
+  test(`Closed connection: after ${name} and a long pause, the rest is dropped and counted`, async () => {
     const { harness, client, refusals } = await begin(tagged(300))
     await using _ = harness
     await close(client.socket)
@@ -133,7 +150,26 @@ test('Closed connection: commands behind AUTH run if the login succeeds after th
   }
 })
 
-test('Closed connection: a reset during a pause drops the commands that were read before it', async () => {
+test('Closed connection: many clients that connect, write and close during a pause are all served', async () => {
+  await using harness = await start()
+  const sockets = numbered('', 30).map(() => connect(harness.port, '127.0.0.1').on('error', () => {}))
+  for (const socket of sockets) socket.write('INCRBYFLOAT n 1\r\n', () => socket.destroy())
+  pause(harness, shortMs)
+  await until('all have counted', () => String(Buffer.from(harness.contents.get('n')?.value ?? [])) === '30')
+})
+
+test('Closed connection: the time limit counts from the start of the pause in which the client closed', async () => {
+  const { harness, client, refusals } = await begin(tagged(300))
+  await using _ = harness
+  const closing = reset(client.socket)
+  pause(harness, 0.6 * Limits.timeoutMsDefault)
+  await closing
+  harness.offsetMs += 0.6 * Limits.timeoutMsDefault
+  await release(harness)
+  assert.deepEqual([harness.contents.size, refusals()], [1, { 'dropped SET strong': 299 }])
+})
+
+test('Closed connection: a reset during a long pause drops the commands that were read before it', async () => {
   const { harness, client, refusals } = await begin(tagged(300))
   await using _ = harness
   await noticed('onError', () => {
@@ -199,7 +235,7 @@ test('Closed connection: a client that still reads outlasts the time limit, and 
   for (let count = 0; count < 10; count++) {
     await until('the next write starts', () => harness.held!.length > 0)
     harness.offsetMs += Limits.timeoutMsDefault / 2
-    if (count === 5) pause(harness)
+    if (count === 5) pause(harness, shortMs)
     harness.held!.pop()!()
     assert.equal(await client.next(), 'OK')
   }
@@ -234,7 +270,7 @@ test('Closed connection: in a strong bucket, an EXEC that has begun is finished 
   assert.deepEqual(refusals(), {})
 })
 
-test('Closed connection: after a pause, an EXEC that has begun drops its writes to every kind of bucket', async () => {
+test('Closed connection: after a long pause, an EXEC that has begun continues only in a strong bucket', async () => {
   const lines = ['MULTI', 'SET a 1', 'SELECT 1', 'SET b 1', 'GET b', 'SELECT 0', 'SET c 1', 'EXEC']
   const { harness, client, refusals } = await begin(lines, (harness) => {
     const available = { ...harness.bucket, consistency: 'available' }
@@ -243,15 +279,15 @@ test('Closed connection: after a pause, an EXEC that has begun drops its writes 
   await using _ = harness
   await abandon(harness, client)
   await release(harness)
-  assert.deepEqual([...harness.contents.keys()], ['a'])
-  assert.deepEqual(refusals(), { 'dropped SET db1': 1, 'dropped SET strong': 1 })
+  assert.deepEqual([...harness.contents.keys()], ['a', 'c'])
+  assert.deepEqual(refusals(), { 'dropped SET db1': 1 })
 })
 
-test('Closed connection: the rest of an EXEC is dropped after a pause, and beyond its time limit', async () => {
+test('Closed connection: the rest of an EXEC is dropped beyond its time limit, in which pauses count', async () => {
   const wait = (harness: RedisHarness): void => {
     harness.offsetMs += RedisLimits.execMsMax
   }
-  for (const pass of [pause, wait]) {
+  for (const pass of [(harness: RedisHarness) => pause(harness, RedisLimits.execMsMax), wait]) {
     const { harness, client, refusals } = await begin(['MULTI', ...increments(10), 'GET a', 'EXEC'])
     await using _ = harness
     await reset(client.socket)

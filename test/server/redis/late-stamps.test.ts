@@ -22,6 +22,13 @@ test('A late write has the time of the last input, or of the one before a backlo
   assert.equal(msOf(stampsAfter([10_000, 10_200, laterMs], true), 1), laterMs)
 })
 
+test('Input that has waited through a pause has the time of its start, in the order of its arrival', () => {
+  const [first, second] = [stampsAfter([10_000], false), stampsAfter([10_000], false)]
+  first.onInput(false, 600, 0)
+  second.onInput(false, 600, 1)
+  assert.deepEqual([msOf(first, 1), second.stampUsOf(1) - first.stampUsOf(1)], [10_400, 1])
+})
+
 test('A late write follows the earlier writes of its connection, but only those of its key', () => {
   const stamps = stampsAfter([10_000], false)
   stamps.add(1, 10_300_000)

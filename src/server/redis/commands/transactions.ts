@@ -27,7 +27,6 @@ import { runInSlot } from '../data-calls.ts'
 import { afterFailedSelect, bucketNameOf, checkAllowsNonAtomic, databaseOf, findBucket } from '../databases.ts'
 import { DroppedCommands } from '../dropped-writes.ts'
 import { crossSlot, refusalOf, replyOfRead, StoreRefusal } from '../errors.ts'
-import { ExecSignal } from '../exec-signal.ts'
 import { needsOneOrder } from '../merging-keyspace.ts'
 import { checkRemovesNothingRead } from '../merging-writes.ts'
 import { inTurn } from '../parts.ts'
@@ -276,8 +275,16 @@ async function runInOrder(
 ): Promise<Reply[]> {
   const replies: Reply[] = []
   const { signal } = client
-  const { listener } = client.server
-  const lasting = new ExecSignal(client)
+  const { listener, services } = client.server
+  const deadlineMs = services.clock.monotonicMs() + RedisLimits.execMsMax
+  const isLate = (): boolean => services.clock.monotonicMs() > deadlineMs
+  // Half of a transaction would do more harm than a late write. So in a strong bucket, EXEC has its
+  // own time limit, even if its connection has ended.
+  const lasting = {
+    get aborted(): boolean {
+      return client.isGone && (isLate() || listener.hasStopped)
+    },
+  }
   let bytes = 0
   let { database } = client
   const run = (call: CommandCall): Reply | Promise<Reply> => {
@@ -285,7 +292,7 @@ async function runInOrder(
     // Without a client, a read has no use, and a subscription would never end.
     const isUseless = (client.isGone || client.isLost) && !mayWrite(call.command)
     if ((client.signal.aborted || isUseless) && call.command.name !== 'select') return abandoned
-    if (lasting.isLate) return tooLate
+    if (isLate()) return tooLate
     if (bytes > RedisLimits.replyBytesMax && !client.isGone && !client.isLost) return replyTooLarge
     return new Promise((resolve) => serve(client, call, resolve))
   }
@@ -294,7 +301,7 @@ async function runInOrder(
     for (const call of calls) {
       // A command that has already run keeps its reply even beyond the limits, because a refusal
       // would tell the client that it was not applied.
-      if (!known.has(call)) await lasting.caughtUp()
+      if (!known.has(call)) await new Promise<void>((resolve) => client.whenCaughtUp(resolve))
       const reply = known.has(call) ? known.get(call)! : await inTurn(client, () => run(call))
       if (call.command.name === 'select') database = databaseOf(call.args[1]!)
       countPart(client, call, reply === tooLate ? abandoned : reply, database)
