@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import type { RateLimitPluginOptions } from '@fastify/rate-limit'
 import { expressRateLimitStore, fastifyRateLimitStore } from '../../src/client/adapters/rate-limit.ts'
 import type { Store } from '../../src/client/api/store.ts'
-import { runChecks } from '../client/adapters/stores.ts'
+import { anotherProcess, runChecks } from '../client/adapters/stores.ts'
 import { range } from '../support/concurrency.ts'
 import { compatSkip as skip } from '../support/sources.ts'
 import { until } from '../support/wait.ts'
@@ -23,8 +23,13 @@ test('Rate limits: express-rate-limit (nightly)', { skip }, async (t) => {
     )
   await runChecks(t, {
     'two servers let exactly the limit pass': async (store, t) => {
-      const limiters = Array.from(range(2), () =>
-        rateLimit({ limit: 10, windowMs, store: expressRateLimitStore(store) }),
+      const limiters = Array.from(range(2), (index) =>
+        rateLimit({
+          limit: 10,
+          windowMs,
+          message: `Server ${index}`,
+          store: expressRateLimitStore(anotherProcess(store)),
+        }),
       )
       const origins = await Promise.all(limiters.map((limiter) => serve(t, appOf(limiter))))
       const responses = await Promise.all(
@@ -37,13 +42,14 @@ test('Rate limits: express-rate-limit (nightly)', { skip }, async (t) => {
       await limiters[1]!.resetKey('127.0.0.1')
       assert.equal((await new Browser(origins[0]!).request('/200')).status, 200)
     },
-    'limiters with different settings count apart, also on one request': async (store, t) => {
+    'limiters count apart, also on one request': async (store, t) => {
       const errors = t.mock.method(console, 'error')
-      const limiterOf = (settings: object) => rateLimit({ ...settings, store: expressRateLimitStore(store) })
+      const limiterOf = (settings: object, options = {}) =>
+        rateLimit({ ...settings, store: expressRateLimitStore(store, options) })
       const app = express()
         .use(limiterOf({ limit: 100, windowMs: 1_000 }))
         .use('/login', limiterOf({ limit: 2, windowMs }))
-        .use('/reset', limiterOf({ limit: 2, windowMs, message: 'Too many resets' }))
+        .use('/reset', limiterOf({ limit: 2, windowMs }, { prefix: 'reset:' }))
         .use((_request, response) => response.end())
       const browser = new Browser(await serve(t, createServer(app)))
       const statuses = []
@@ -51,6 +57,13 @@ test('Rate limits: express-rate-limit (nightly)', { skip }, async (t) => {
         statuses.push((await browser.request(path)).status)
       assert.deepEqual(statuses, [200, 200, 200, 429, 200, 200])
       assert.equal(errors.mock.callCount(), 0)
+    },
+    'a second limiter with the same window and limit fails at its start': async (store, t) => {
+      t.mock.method(console, 'error', () => {})
+      const limiterOf = (settings: object) => rateLimit({ ...settings, store: expressRateLimitStore(store) })
+      limiterOf({ limit: 5 })
+      for (const settings of [{}, { max: 5, message: 'Wait' }, { passOnStoreError: true, validate: false }])
+        assert.throws(() => limiterOf(settings), { code: 'BAD_CONFIG', message: /prefix/ })
     },
     'a window ends, although refused requests go on': async (store, t) => {
       const limiter = rateLimit({ limit: 1, windowMs: 300, store: expressRateLimitStore(store) })
@@ -98,7 +111,11 @@ test('Rate limits: @fastify/rate-limit (nightly)', { skip }, async (t) => {
   const { fastifyRateLimit } = await import('@fastify/rate-limit')
   async function appOf(store: Store, settings: RateLimitPluginOptions) {
     const app = fastify()
-    await app.register(fastifyRateLimit, { timeWindow: windowMs, ...settings, store: fastifyRateLimitStore(store) })
+    await app.register(fastifyRateLimit, {
+      timeWindow: windowMs,
+      ...settings,
+      store: fastifyRateLimitStore(anotherProcess(store)),
+    })
     return app.get('/', async () => '')
   }
   await runChecks(t, {
@@ -129,6 +146,14 @@ test('Rate limits: @fastify/rate-limit (nightly)', { skip }, async (t) => {
       const statuses = []
       for (const app of [api, login, login, api]) statuses.push((await app.inject('/')).statusCode)
       assert.deepEqual(statuses, [200, 200, 429, 200])
+    },
+    'a second limiter without a route and with the same window and limit fails at its start': async (store) => {
+      const app = fastify()
+      await app.register(fastifyRateLimit, { store: fastifyRateLimitStore(store) })
+      app.rateLimit({ max: 5 })
+      assert.throws(() => app.createRateLimit({ max: 5 }), { code: 'BAD_CONFIG', message: /groupId/ })
+      const second = async () => await fastify().register(fastifyRateLimit, { store: fastifyRateLimitStore(store) })
+      await assert.rejects(second, { code: 'BAD_CONFIG', message: /prefix/ })
     },
     'refused requests extend the window if the plugin says so': async (store) => {
       const waits = async (remoteAddress: string, settings: RateLimitPluginOptions): Promise<number> => {

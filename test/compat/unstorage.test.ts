@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { unstorageDriver } from '../../src/client/adapters/unstorage.ts'
-import { runChecks } from '../client/adapters/stores.ts'
+import { anotherProcess, runChecks } from '../client/adapters/stores.ts'
 import { compatSkip as skip } from '../support/sources.ts'
 import { until } from '../support/wait.ts'
 
@@ -49,7 +49,7 @@ test('Unstorage (nightly)', { skip }, async (t) => {
       }
     },
     'watch reports the later changes of another storage, also of long keys': async (store) => {
-      const [storage, other] = [0, 1].map(() => createStorage({ driver: unstorageDriver(store) }))
+      const [storage, other] = [0, 1].map(() => createStorage({ driver: unstorageDriver(anotherProcess(store)) }))
       const long = 'k'.repeat(3000)
       for (const key of ['untouched', long]) await other!.setItem(key, 1)
       const calls: string[] = []
@@ -80,6 +80,13 @@ test('Unstorage (nightly)', { skip }, async (t) => {
       }
       await other!.dispose()
       assert.deepEqual(calls, ['first', 'second'])
+    },
+    'a second mount needs a prefix, until the first is unmounted': async (store) => {
+      const storage = createStorage().mount('users', unstorageDriver(store))
+      assert.throws(() => storage.mount('cache', unstorageDriver(store)), { code: 'BAD_CONFIG', message: /prefix/ })
+      await storage.setItem('users:ada', 1)
+      await storage.unmount('users')
+      assert.equal(await storage.mount('people', unstorageDriver(store)).getItem('people:ada'), 1)
     },
     'a mount clears only its own keys, and leaves the store open': async (store) => {
       const storage = createStorage()

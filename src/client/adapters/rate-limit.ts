@@ -10,15 +10,16 @@
  * count is exact in a strong bucket. In a merging one, it lacks the requests that other sites have
  * not reported yet.
  *
- * A limiter has no name that is the same in every process, so its keys have a hash of its settings.
+ * A limiter has no name, so its keys begin with its window and its limit. Texts and functions are
+ * left out, because they can differ between the processes of one application.
  *
  * @module sunwise/rate-limit
  */
 
-import { createHash } from 'node:crypto'
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { Store } from '../api/store.ts'
+import { holdPrefix } from './default-prefixes.ts'
 import { type AdapterOptions, clampTtl, KeySpace, keySpaceOf, serverErrorOf } from './key-space.ts'
 
 export type { AdapterOptions }
@@ -53,71 +54,59 @@ async function refund(keys: KeySpace, key: string): Promise<Count | undefined> {
   return { total: Math.max(0, after.total), expiresAtMs: after.expiresAtMs }
 }
 
-/**
- * Returns a hash of the named settings, in which a function counts by its source. The names leave
- * out what may differ between the processes of one application, such as a logger.
- */
-function hashOf(settings: object, names: readonly string[]): string {
-  const textOf = (_name: string, value: unknown): unknown =>
-    typeof value === 'function' || value instanceof RegExp ? String(value).replace(/\s+/g, '') : value
-  const values = names.map((name): unknown => Reflect.get(settings, name))
-  return createHash('sha256').update(JSON.stringify(values, textOf)).digest('hex').slice(0, 12)
-}
+type ExpressSettings = { readonly windowMs: number; readonly limit?: unknown }
 
-const expressSettings = [
-  ...['windowMs', 'limit', 'keyGenerator', 'ipv6Subnet', 'identifier', 'requestPropertyName'],
-  ...['skip', 'skipFailedRequests', 'skipSuccessfulRequests', 'requestWasSuccessful'],
-  ...['message', 'statusCode', 'handler'],
-]
+const partOf = (setting: unknown): string => (typeof setting === 'function' ? 'function' : String(setting))
 
-/** By store and hash of the settings: the number of each function that has been given as `limit`. */
-const limitFunctions = new WeakMap<Store, Map<string, { readonly numbers: WeakMap<object, number>; count: number }>>()
+/** Returns a name for a count that is the same in every process, such as `60000/5`. */
+const nameOf = (window: unknown, limit: unknown): string => `${partOf(window)}/${partOf(limit)}`
+
+const sharedCount = (name: string, advice: string): string =>
+  `Two rate limiters have the same window and limit (${name}), and would share one count; ${advice}`
 
 /**
- * Returns the name of a limiter's count. A factory such as `(n) => rateLimit({ limit: () => n })`
- * gives different limits the same source, so these are numbered in the order of their creation.
- */
-function countNameOf(store: Store, settings: object): string {
-  const hash = hashOf(settings, expressSettings)
-  const limit: unknown = Reflect.get(settings, 'limit')
-  if (typeof limit !== 'function') return hash
-  const ofStore = limitFunctions.get(store) ?? new Map()
-  const known = ofStore.get(hash) ?? { numbers: new WeakMap(), count: 0 }
-  limitFunctions.set(store, ofStore.set(hash, known))
-  if (!known.numbers.has(limit)) known.numbers.set(limit, known.count++)
-  return `${hash}.${known.numbers.get(limit)}`
-}
-
-/**
- * Returns a store for one limiter. Limiters share their counts if they have the same settings, or
- * if you give them the same `prefix`.
+ * Returns a store for one limiter. Its window and its limit name its count, unless it has a
+ * `prefix`. So `rateLimit()` throws BAD_CONFIG for a second limiter with the same ones and no prefix.
  */
 export function expressRateLimitStore(store: Store, options: AdapterOptions = {}) {
   const all = keySpaceOf(store, options, defaults)
   let keys = all
   let windowMs = 60_000
-  const limiters = new Set<string>()
+  let isStarted = false
+  let refusal: unknown
   const infoOf = ({ total, expiresAtMs }: Count) => ({
     totalHits: total,
     resetTime: expiresAtMs === undefined ? undefined : new Date(expiresAtMs),
   })
-  /** express-rate-limit only logs an error of `init`, and would then let requests pass. */
-  function checkUnshared(): void {
-    if (limiters.size <= 1) return
-    const message = 'Limiters with different settings use one store; call expressRateLimitStore() for each limiter'
-    throw new SunwiseError('BAD_CONFIG', message)
+  function start(limiter: ExpressSettings): void {
+    if (isStarted && (options.prefix === undefined || limiter.windowMs !== windowMs))
+      throw new SunwiseError(
+        'BAD_CONFIG',
+        'Two rate limiters use one store; call expressRateLimitStore() for each limiter',
+      )
+    isStarted = true
+    windowMs = limiter.windowMs
+    if (options.prefix !== undefined) return
+    const name = nameOf(windowMs, limiter.limit)
+    keys = new KeySpace(all.bucket, `${all.prefix}${name}:`, all.limits)
+    holdPrefix(
+      store,
+      keys,
+      sharedCount(name, "give one a prefix, as in expressRateLimitStore(store, { prefix: 'login:' })"),
+    )
   }
   return {
     get prefix(): string {
       return keys.prefix
     },
     localKeys: false,
-    init(limiter: { readonly windowMs: number }): void {
-      windowMs = limiter.windowMs
-      if (options.prefix === undefined)
-        keys = new KeySpace(all.bucket, `${all.prefix}${countNameOf(store, limiter)}:`, all.limits)
-      limiters.add(`${keys.prefix} ${windowMs}`)
-      checkUnshared()
+    init(limiter: ExpressSettings): void {
+      try {
+        start(limiter)
+      } catch (error) {
+        refusal = error
+        throw error
+      }
     },
     async get(key: string) {
       const counted = await read(keys, key)
@@ -125,7 +114,7 @@ export function expressRateLimitStore(store: Store, options: AdapterOptions = {}
     },
     async increment(key: string) {
       try {
-        checkUnshared()
+        if (refusal !== undefined) throw refusal
         return infoOf(await count(keys, key, windowMs))
       } catch (error) {
         throw serverErrorOf(error)
@@ -134,8 +123,10 @@ export function expressRateLimitStore(store: Store, options: AdapterOptions = {}
     async decrement(key: string): Promise<void> {
       await refund(keys, key)
     },
-    async resetKey(key: string): Promise<void> {
-      await keys.bucket.delete(keys.storedKey(key), keys.limits)
+    /** `rateLimit()` only logs an error of `init`. But it reads this property next, and so fails with that error. */
+    get resetKey(): (key: string) => Promise<void> {
+      if (refusal !== undefined) throw refusal
+      return async (key) => void (await keys.bucket.delete(keys.storedKey(key), keys.limits))
     },
     async resetAll(): Promise<void> {
       await keys.clear(keys.prefix)
@@ -145,6 +136,8 @@ export function expressRateLimitStore(store: Store, options: AdapterOptions = {}
 
 /** The settings of the plugin or of a route. */
 type FastifySettings = {
+  readonly timeWindow?: unknown
+  readonly max?: unknown
   readonly continueExceeding?: boolean
   readonly exponentialBackoff?: boolean
   readonly groupId?: string
@@ -154,6 +147,9 @@ type FastifySettings = {
     readonly constraints?: object
   }
 }
+
+/** One registration of the plugin. `unnamed` has the counts of its limiters without a route or a group. */
+type FastifyPlugin = { readonly name: string; readonly unnamed: Set<string> }
 
 type FastifyCallback = (error: Error | null, result?: { current: number; ttl: number }) => void
 
@@ -165,7 +161,11 @@ export interface FastifyRateLimitStore {
   child(settings: object): FastifyRateLimitStore
 }
 
-/** Returns the class that the option `store` expects. Limiters with different routes or settings count apart. */
+/**
+ * Returns the class that the option `store` expects. A limiter's route, window and limit name its
+ * count. If two limiters without a route would share one, the second throws BAD_CONFIG: a plugin
+ * then needs a `prefix`, and a limiter from `rateLimit()` or `createRateLimit()` a `groupId`.
+ */
 export function fastifyRateLimitStore(
   store: Store,
   options: AdapterOptions = {},
@@ -174,13 +174,23 @@ export function fastifyRateLimitStore(
 ) => FastifyRateLimitStore {
   const keys = keySpaceOf(store, options, defaults)
 
+  function register({ timeWindow, max }: FastifySettings): FastifyPlugin {
+    const name = `fastify ${nameOf(timeWindow, max)}`
+    const advice = "give one a prefix, as in fastifyRateLimitStore(store, { prefix: 'admin:' })"
+    if (options.prefix === undefined)
+      holdPrefix(store, new KeySpace(keys.bucket, keys.prefix + name, keys.limits), sharedCount(name, advice))
+    return { name, unnamed: new Set() }
+  }
+
   return class Limiter implements FastifyRateLimitStore {
     readonly #settings: FastifySettings
+    readonly #plugin: FastifyPlugin
     readonly #scope: string
 
-    constructor(settings: FastifySettings) {
+    constructor(settings: FastifySettings, plugin?: FastifyPlugin) {
       this.#settings = settings
-      this.#scope = `${scopeOf(settings)}:`
+      this.#plugin = plugin ?? register(settings)
+      this.#scope = `${plugin === undefined ? this.#plugin.name : scopeOf(settings, plugin)}:`
     }
 
     incr(key: string, callback: FastifyCallback, windowMs: number, max: number): void {
@@ -196,7 +206,7 @@ export function fastifyRateLimitStore(
     }
 
     child(settings: FastifySettings): Limiter {
-      return new Limiter(settings)
+      return new Limiter(settings, this.#plugin)
     }
 
     async #count(key: string, windowMs: number, max: number): Promise<Count> {
@@ -214,22 +224,20 @@ export function fastifyRateLimitStore(
   }
 }
 
-const fastifySettings = [
-  ...['timeWindow', 'max', 'keyGenerator', 'ipv6Subnet', 'hook'],
-  ...['continueExceeding', 'exponentialBackoff', 'ban', 'errorResponseBuilder'],
-]
-
-/** Returns a name for a limiter that is the same in every process. */
-function scopeOf(settings: FastifySettings): string {
-  const { routeInfo, groupId } = settings
-  if (routeInfo === undefined) return `global ${hashOf(settings, fastifySettings)}`
-  // `fastify.rateLimit(options)` and `createRateLimit(options)` have no route.
-  if (routeInfo.url === undefined)
-    return `custom ${hashOf(settings, groupId ? ['groupId', 'timeWindow', 'max'] : fastifySettings)}`
+/** Returns the name of the count of a limiter with its own settings. @throws BAD_CONFIG if another has it */
+function scopeOf({ routeInfo = {}, groupId, timeWindow, max }: FastifySettings, plugin: FastifyPlugin): string {
+  const { method, url, constraints = {} } = routeInfo
+  const name = nameOf(timeWindow, max)
   // A counter has one window, so even the routes of a group share it only if their windows are equal.
-  if (groupId) return `group ${groupId} ${hashOf(settings, ['timeWindow'])}`
-  const route = { ...settings, constraints: routeInfo.constraints }
-  return `${routeInfo.method} ${routeInfo.url} ${hashOf(route, [...fastifySettings, 'constraints'])}`
+  if (groupId) return `group ${groupId} ${url === undefined ? name : partOf(timeWindow)}`
+  if (url !== undefined) {
+    const route = JSON.stringify([method, url, constraints], (_, part) => (part instanceof RegExp ? `${part}` : part))
+    return `${plugin.name} ${route} ${name}`
+  }
+  // `fastify.rateLimit(options)` and `createRateLimit(options)` have no route.
+  if (plugin.unnamed.has(name)) throw new SunwiseError('BAD_CONFIG', sharedCount(name, 'give one a groupId'))
+  plugin.unnamed.add(name)
+  return `${plugin.name} ${name}`
 }
 
 function respond(work: Promise<Count | undefined>, callback: FastifyCallback): void {

@@ -63,11 +63,13 @@ function sessionsOf(store: Store, options: object) {
   return call
 }
 
-const fastifyCountOf = (store: Store, options: object) => (key: string) =>
-  new Promise((resolve, reject) => {
-    const limiter = new (fastifyRateLimitStore(store, options))({})
-    limiter.incr(key, (error, result) => (error ? reject(error) : resolve(result!.current)), 60_000, 10)
-  })
+function fastifyCountOf(store: Store, options: object) {
+  const limiter = new (fastifyRateLimitStore(store, options))({})
+  return (key: string) =>
+    new Promise((resolve, reject) => {
+      limiter.incr(key, (error, result) => (error ? reject(error) : resolve(result!.current)), 60_000, 10)
+    })
+}
 
 async function assertNoTags(store: Store, bucket: string): Promise<void> {
   const stored = await Array.fromAsync(store.bucket(bucket).list({ values: false }), ({ key }) => key)

@@ -21,14 +21,24 @@ export async function openStores() {
   }
 }
 
+/** Returns the same store as another object, on which no adapter has been created yet. */
+export function anotherProcess(store: Store): Store {
+  return new Proxy(store, {
+    get(real, name) {
+      const member: unknown = Reflect.get(real, name)
+      return typeof member === 'function' ? member.bind(real) : member
+    },
+  })
+}
+
 export type Checks = Readonly<Record<string, (store: Store, t: TestContext) => Promise<void>>>
 
-/** Runs each check with the embedded store and through the client. Each starts without keys. */
+/** Runs each check with the embedded store and through the client. Each starts without keys and adapters. */
 export async function runChecks(t: TestContext, checks: Checks): Promise<void> {
   await using stores = await openStores()
   for (const kind of ['embedded', 'client'] as const) {
     for (const [title, check] of Object.entries(checks)) {
-      await t.test(`${title}, ${kind}`, (t) => check(stores[kind], t))
+      await t.test(`${title}, ${kind}`, (t) => check(anotherProcess(stores[kind]), t))
       for (const name of ['default', 'strong', 'available', 'merging'])
         await stores.embedded.bucket(name).clear({ all: true })
     }
