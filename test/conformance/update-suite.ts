@@ -52,7 +52,16 @@ export function updateSuite(name: string, open: () => Promise<Store>): void {
   updateTest('update() gets what put() was given, and then what it returned itself', async (strong) => {
     assert.equal(await decoded(strong, 'decoded'), undefined)
     const texts = ['', '42', '{"a":1}', '\ufeffGrüße']
-    const values = [41, 1e18, false, { list: [1, 'b'] }, ...texts, Uint8Array.of(52, 50), Uint8Array.of(255)]
+    const values = [
+      41,
+      Number.MAX_SAFE_INTEGER,
+      1e21,
+      false,
+      { list: [1, 'b'] },
+      ...texts,
+      Uint8Array.of(52, 50),
+      Uint8Array.of(255),
+    ]
     for (const value of values) {
       await strong.put('decoded', value)
       assert.deepEqual(await decoded(strong, 'decoded'), value)
@@ -88,20 +97,11 @@ export function updateSuite(name: string, open: () => Promise<Store>): void {
     assert.equal((await strong.get('typed'))!.contentType, 'text/csv')
   })
 
-  updateTest('update() refuses a value that it would change by decoding it', async (strong) => {
-    for (const [text, code] of [
-      ['{"cut off', 'CONFLICT'],
-      ['9007199254740993', 'INTEGER_OVERFLOW'],
-    ] as const) {
-      await strong.put('undecodable', text, { contentType: 'application/json' })
-      await rejectsWith(
-        strong.update('undecodable', () => 1),
-        code,
-        'none',
-        /Cannot decode the value of .undecodable/,
-      )
-      assert.equal((await strong.get('undecodable'))!.text(), text)
-    }
+  updateTest('update() refuses a value that it cannot decode', async (strong) => {
+    await strong.put('undecodable', '{"cut off', { contentType: 'application/json' })
+    const update = strong.update('undecodable', () => 1)
+    await rejectsWith(update, 'CONFLICT', 'none', /Cannot decode the value of .undecodable/)
+    assert.equal((await strong.get('undecodable'))!.text(), '{"cut off')
   })
 
   updateTest('update() creates, leaves alone, deletes, and passes on an error of its function', async (strong) => {

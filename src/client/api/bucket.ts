@@ -23,6 +23,7 @@ import { requireSelection } from './conditions.ts'
 import { quotedKey, textOfBytes } from './key-bytes.ts'
 import { ListPages, TimeLimit } from './list-pages.ts'
 import { andThen, isPromise, type MaybePromise, mapInOrder } from './maybe-async.ts'
+import type { StoredDigits } from './numbers/stored-digits.ts'
 import { jsonOf, operandOf, operationOf, writeRequestOf } from './operations.ts'
 import {
   checkFunction,
@@ -646,11 +647,13 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
         mayHaveWritten = value !== undefined
         return refuseGenerator(method, value)
       })
-    const next = (values: readonly StoredValue[]): unknown => {
+    const next = (values: readonly StoredValue[], digits: StoredDigits): unknown => {
       if (schema === undefined) return decide(values.map(({ content }) => content as Content))
-      const contents = mapInOrder(values, (value) => schema.checkRead(own, value, ownOptions))
+      const contents = mapInOrder(values, (value) => schema.checkRead(own, value, ownOptions, digits))
       return andThen(andThen(contents as MaybePromise<Content[]>, decide), (value) => {
-        return value === undefined || value === null ? value : schema.checkUpdate(own, value, ownOptions, values)
+        return value === undefined || value === null
+          ? value
+          : schema.checkUpdate(own, value, ownOptions, values, digits)
       })
     }
     const caller = new AsyncResource('sunwise.update')

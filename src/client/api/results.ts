@@ -3,6 +3,8 @@
 import { SunwiseError } from '../../base/errors.ts'
 import type { Receipt } from '../../model/requests.ts'
 import { keyMember, quotedKey, textOfBytes } from './key-bytes.ts'
+import { RoundedValue } from './numbers/long-integers.ts'
+import { type StoredDigits, separateDigitsOf } from './numbers/stored-digits.ts'
 import type { Entry, Key, KeyEvent, ListedEntry, ListedKey, StoredValue, Written } from './store.ts'
 import { TextDecoder } from './text-codecs.ts'
 import { keyToBytes } from './to-bytes.ts'
@@ -50,12 +52,14 @@ export class ValueResult implements StoredValue {
   readonly expiresAtMs: number | undefined
   readonly modifiedAtMs: number
   readonly #key: Key
+  readonly #digits: StoredDigits | undefined
   #content: unknown
   /** Whether `#content` is the output of a schema. */
   #isChecked = false
 
-  /** `key` is for error messages. */
-  constructor(key: Key, { value, contentType, expiresAtMs, modifiedAtMs = 0 }: PlainValue) {
+  /** `digits` are those of the function that gets the value. */
+  constructor(key: Key, { value, contentType, expiresAtMs, modifiedAtMs = 0 }: PlainValue, digits?: StoredDigits) {
+    this.#digits = digits
     this.value = value
     this.contentType = contentType
     this.expiresAtMs = expiresAtMs
@@ -71,7 +75,7 @@ export class ValueResult implements StoredValue {
   }
 
   get content(): unknown {
-    if (!this.#isChecked) this.#content ??= decodeValue(this, this.#key)
+    if (!this.#isChecked) this.#content ??= decodeValue(this, this.#key, this.#ownDigits())
     return this.#content
   }
 
@@ -80,7 +84,11 @@ export class ValueResult implements StoredValue {
   }
 
   json<Result = unknown>(): Result {
-    return (this.#isChecked ? this.#content : parseStored(this, this.#key)) as Result
+    return (this.#isChecked ? this.#content : parseStored(this, this.#key, this.#ownDigits())) as Result
+  }
+
+  #ownDigits(): StoredDigits | undefined {
+    return this.#digits ?? separateDigitsOf(this.value)
   }
 
   toJSON(): object {
@@ -88,7 +96,10 @@ export class ValueResult implements StoredValue {
     const others = { contentType, expiresAtMs, modifiedAtMs }
     if (formOfStored(this) === 'bytes') return { value64: Buffer.from(value).toString('base64'), ...others }
     try {
-      return { value: this.content, ...others }
+      const { content } = this
+      // JSON.stringify would refuse a bigint.
+      const isExact = this.#isChecked || this.#ownDigits()?.hasSpecial === true
+      return { value: isExact ? new RoundedValue(content).value : content, ...others }
     } catch {
       // Malformed JSON, or a counter that a number would round. Logging it must not fail.
       return { value: this.text(), ...others }
@@ -204,7 +215,8 @@ class EntryResult implements ListedEntry {
 
   json<Result = unknown>(): Result {
     // Only an existing `ValueResult` can have the output of a schema.
-    return this.#values === undefined ? (parseStored(this, this.#key) as Result) : this.#onlyValue().json()
+    if (this.#values !== undefined) return this.#onlyValue().json()
+    return parseStored(this, this.#key, separateDigitsOf(this.value)) as Result
   }
 
   toJSON(): object {

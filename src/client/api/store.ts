@@ -222,6 +222,9 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
    * come first until the time limit, the update fails with PRECONDITION_FAILED and changes nothing.
    * That can also happen if `next` writes the key with a separate call, which each run repeats.
    *
+   * `next` gets a stored integer beyond 2^53 as a bigint, so declare such a field as `number | bigint`.
+   * The bigints of its result are stored as JSON integers, and unchanged decimals keep their digits.
+   *
    * ```ts
    * await strong.update<number>('stock', (left = 0) => {
    *   if (left === 0) throw new Error('Sold out')
@@ -231,7 +234,6 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
    *
    * @throws NEEDS_STRONG_BUCKET in any other kind of bucket
    * @throws BAD_REQUEST if `next` is a generator
-   * @throws INTEGER_OVERFLOW if the result has a number to which two stored integers were rounded
    */
   update<Old extends Content = Content>(
     key: Key,
@@ -264,7 +266,6 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
    * @returns the resulting entry
    * @throws NEEDS_STRONG_BUCKET in a merging bucket
    * @throws BAD_REQUEST if `next` is a generator
-   * @throws INTEGER_OVERFLOW if the result has a number to which two stored integers were rounded
    */
   resolve<Old extends Content = Content>(
     key: Key,
@@ -341,7 +342,6 @@ export interface Bucket<Content = unknown, Input = InputOf<Content>> {
    * @throws REQUEST_TOO_LARGE if it uses more than 256 keys, writes more than 4 MiB, or writes
    *   after it has read more than 100,000 keys with separate calls
    * @throws RESPONSE_LIMIT if the values that it reads at once exceed 8 MiB
-   * @throws INTEGER_OVERFLOW if it writes a number to which two stored integers were rounded
    * @throws BAD_REQUEST if the function returns before its work with `transaction` has ended, or
    *   is a generator
    */
@@ -431,6 +431,8 @@ export interface Transaction<Content = unknown, Input = InputOf<Content>> {
    * Returns the value of a key, or undefined if it has none. Reads that start together share one
    * request. It rejects if an earlier read is outdated, and the function then runs again. So wait
    * for concurrent work with `Promise.all`, which leaves no rejection unhandled.
+   *
+   * An integer beyond 2^53 in the value is a bigint, as in `Bucket.update`.
    */
   get(key: Key): Promise<StoredValue<Content> | undefined>
 
@@ -444,7 +446,7 @@ export interface Transaction<Content = unknown, Input = InputOf<Content>> {
    * fields that a schema drops, as in `Bucket.update`. Otherwise this works like `Bucket.put`.
    * Do not change `value` while a read of the key or an asynchronous schema is in progress.
    */
-  put(key: Key, value: Input | StoredValue<Input>, options?: ValueOptions): void
+  put(key: Key, value: Input | bigint | StoredValue<Input>, options?: ValueOptions): void
 
   /** Deletes a key, if it exists. */
   delete(key: Key): void
@@ -711,7 +713,7 @@ export type Changes<Content = unknown> = {
 }
 
 /** The new value of a key. Null deletes the key, and undefined leaves it unchanged. */
-export type NextValue<Input = Value> = Input | null | undefined | Promise<Input | null | undefined>
+export type NextValue<Input = Value> = Input | bigint | null | undefined | Promise<Input | bigint | null | undefined>
 
 /** The function of `update`. It gets the `content` of the key, or undefined if there is no value. */
 export type Update<Content = unknown, Next = NextValue> = (value: Content | undefined) => Next
@@ -1046,7 +1048,10 @@ type WithAllFields<Fields> = Fields extends unknown
   : never
 
 /** A `NextValue` that leaves the key with a value. */
-export type PresentValue<Input = Value> = WithoutPromises<NonNullable<Input>> | Promise<NonNullable<Input>>
+export type PresentValue<Input = Value> =
+  | WithoutPromises<NonNullable<Input>>
+  | bigint
+  | Promise<NonNullable<Input> | bigint>
 
 /** Narrows a type such as `object`, which a promise of undefined would have too. */
 type WithoutPromises<Type> = Type extends unknown

@@ -6,10 +6,9 @@
  * All values here are parsed JSON: `stored` is the old value, `seen` is the schema's output for it,
  * and `next` is the schema's output for the result of the function.
  */
+import { isContainer } from './numbers/exact-json.ts'
 
 type Container = Record<string, unknown>
-
-const isContainer = (value: unknown): value is Container => typeof value === 'object' && value !== null
 
 export const isSameJson = (a: unknown, b: unknown): boolean => JSON.stringify(a) === JSON.stringify(b)
 

@@ -6,8 +6,9 @@
 
 import { SunwiseError } from '../../base/errors.ts'
 import { DefaultType } from '../../model/versions/content-types.ts'
+import type { StoredDigits } from './numbers/stored-digits.ts'
 import { isStoredValue } from './results.ts'
-import type { StoredValue, Value } from './store.ts'
+import type { Key, StoredValue, Value } from './store.ts'
 import { TextEncoder } from './text-codecs.ts'
 import { type BytesLike, isBytesLike, valueToBytes } from './to-bytes.ts'
 import { formOfStored } from './value-decoding.ts'
@@ -17,25 +18,28 @@ const pathCharactersMax = 200
 
 const encoder = new TextEncoder()
 
-function isPlain(value: Value): value is string | BytesLike {
+/** For the write of a function, which may have bigints, and keeps the digits that the function has read. */
+export type ExactWrite = { readonly key: Key; readonly digits: StoredDigits }
+
+function isPlain(value: Value | bigint): value is string | BytesLike {
   return typeof value === 'string' || value instanceof Uint8Array || isBytesLike(value)
 }
 
-function formOf(value: Value): keyof typeof DefaultType {
+function formOf(value: Value | bigint): keyof typeof DefaultType {
   if (typeof value === 'string') return 'text'
   return isPlain(value) ? 'bytes' : 'json'
 }
 
 /** Returns the content type of a value that is stored without one, or undefined for the store's default. */
-export function contentTypeOf(value: Value): string | undefined {
+export function contentTypeOf(value: Value | bigint): string | undefined {
   if (isPlain(value)) return typeof value === 'string' ? DefaultType.text : undefined
   return isStoredValue(value) ? value.contentType : DefaultType.json
 }
 
 /** Returns the bytes to store. Text is encoded, and bytes are a view of the caller's memory. @throws BAD_REQUEST */
-export function encodeValue(value: Value): Uint8Array {
+export function encodeValue(value: Value | bigint, exact?: ExactWrite): Uint8Array {
   if (isPlain(value)) return valueToBytes(value)
-  return isStoredValue(value) ? value.value : valueToBytes(jsonOf(value))
+  return isStoredValue(value) ? value.value : valueToBytes(jsonOf(value, exact))
 }
 
 /**
@@ -45,10 +49,11 @@ export function encodeValue(value: Value): Uint8Array {
  * @throws BAD_REQUEST
  */
 export function encodeReplacement(
-  next: Value,
+  next: Value | bigint,
   old: StoredValue | undefined,
+  exact?: ExactWrite,
 ): Pick<StoredValue, 'value' | 'contentType'> {
-  const own = { value: encodeValue(next), contentType: contentTypeOf(next) ?? DefaultType.bytes }
+  const own = { value: encodeValue(next, exact), contentType: contentTypeOf(next) ?? DefaultType.bytes }
   if (old === undefined || isStoredValue(next)) return own
   const oldForm = formOfStored(old)
   const form = formOf(next)
@@ -58,10 +63,12 @@ export function encodeReplacement(
   return isJsonString ? { value: encoder.encode(JSON.stringify(next)), contentType: old.contentType } : own
 }
 
-function jsonOf(value: Value): string {
+function jsonOf(value: Value | bigint, exact: ExactWrite | undefined): string {
   try {
-    const loss = lossIn(value, '', 0)
-    if (loss === undefined) return JSON.stringify(value)
+    const plainLoss = lossIn(value, '', 0)
+    if (plainLoss === undefined && exact?.digits.hasSpecial !== true) return JSON.stringify(value)
+    const loss = plainLoss && exact ? lossIn(value, '', 0, exact.digits) : plainLoss
+    if (loss === undefined) return exact!.digits.stringify(exact!.key, value)
     const path = loss.path.length > pathCharactersMax ? `${loss.path.slice(0, pathCharactersMax)}...` : loss.path
     const message =
       path === ''
@@ -83,25 +90,26 @@ const lossOf = (what: string): Loss => ({ what, path: '' })
  * Finds the first part that JSON.stringify would drop or change. A replacer could do the same, but
  * makes JSON.stringify several times slower.
  */
-function lossIn(value: unknown, key: string | number, depth: number): Loss | undefined {
+function lossIn(value: unknown, key: string | number, depth: number, digits?: StoredDigits): Loss | undefined {
   if (typeof value === 'string' || typeof value === 'boolean' || value === null) return undefined
-  if (typeof value === 'number') return Number.isFinite(value) ? undefined : lossOf(String(value))
+  if (Number.isFinite(value) || digits?.canWrite(value) === true) return undefined
+  if (typeof value === 'number') return lossOf(String(value))
   if (value === undefined) return lossOf('undefined')
   if (depth > depthMax) return lossOf(`circular, or nested more than ${depthMax} levels deep`)
   const { toJSON } = value as { readonly toJSON?: unknown }
   // The `toJSON` of a Buffer returns an object that no reader turns back into bytes.
-  if (typeof toJSON !== 'function' || ArrayBuffer.isView(value)) return lossInParts(value, depth)
+  if (typeof toJSON !== 'function' || ArrayBuffer.isView(value)) return lossInParts(value, depth, digits)
   const replacement: unknown = toJSON.call(value, String(key))
   if (replacement === null && tagOf(value) === 'Date') return lossOf('an invalid Date')
   const isObject = typeof replacement === 'object' && replacement !== null
-  return isObject ? lossInParts(replacement, depth) : lossIn(replacement, key, depth + 1)
+  return isObject ? lossInParts(replacement, depth, digits) : lossIn(replacement, key, depth + 1, digits)
 }
 
-function lossInParts(value: object, depth: number): Loss | undefined {
+function lossInParts(value: object, depth: number, digits?: StoredDigits): Loss | undefined {
   if (typeof value !== 'object') return lossOf(`a ${typeof value}`)
   if (Array.isArray(value)) {
     for (let index = 0; index < value.length; index++) {
-      const loss = lossIn(value[index], index, depth + 1)
+      const loss = lossIn(value[index], index, depth + 1, digits)
       if (loss === undefined) continue
       loss.path = `[${index}]${loss.path}`
       return loss
@@ -116,7 +124,7 @@ function lossInParts(value: object, depth: number): Loss | undefined {
   for (const name in value) {
     const part = (value as Record<string, unknown>)[name]
     // A reader gets undefined for a property that JSON leaves out, so nothing is lost.
-    const loss = part === undefined ? undefined : lossIn(part, name, depth + 1)
+    const loss = part === undefined ? undefined : lossIn(part, name, depth + 1, digits)
     if (loss === undefined || !Object.hasOwn(value, name)) continue
     loss.path = `${/^[A-Za-z_$][\w$]*$/.test(name) ? `.${name}` : `[${JSON.stringify(name)}]`}${loss.path}`
     return loss

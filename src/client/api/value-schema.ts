@@ -12,8 +12,10 @@ import { isCollectionType } from '../../model/versions/collection-format.ts'
 import { addAbortListener, removeAbortListener } from './abort-listeners.ts'
 import { nowFor, onDeadline } from './back-pressure/time-limit.ts'
 import { quotedKey } from './key-bytes.ts'
-import { LongIntegers } from './long-integers.ts'
 import { andThen, isPromise, type MaybePromise, mapInOrder } from './maybe-async.ts'
+import { parseWithLiterals } from './numbers/exact-json.ts'
+import { RoundedValue } from './numbers/long-integers.ts'
+import { StoredDigits, separateDigitsOf } from './numbers/stored-digits.ts'
 import { checkTimeout } from './option-checks.ts'
 import { isStoredValue, shownKey, ValueResult } from './results.ts'
 import type {
@@ -66,10 +68,21 @@ export class ValueSchema {
     })
   }
 
-  /** Returns the schema's output for a stored value. @throws INVALID_STORED_VALUE, TIMEOUT, ABORTED */
-  checkRead(key: Key, stored: StoredValue, limits: CallOptions): MaybePromise<unknown> {
+  /**
+   * Returns the schema's output for a stored value. With the `digits` of a function, its long
+   * integers are bigints.
+   *
+   * @throws INVALID_STORED_VALUE, INTEGER_OVERFLOW, TIMEOUT, ABORTED
+   */
+  checkRead(
+    key: Key,
+    stored: StoredValue,
+    limits: CallOptions,
+    digits = separateDigitsOf(stored.value),
+  ): MaybePromise<unknown> {
     return andThen(this.#validate(key, stored, limits), (verdict) => {
-      if (verdict.issues === undefined) return verdict.value
+      if (verdict.issues === undefined)
+        return digits === undefined ? verdict.value : withDigits(key, stored, verdict.value, digits)
       const what = `The stored value of ${quotedKey(key)} (${stored.contentType}) does not match the schema`
       // A plain put would turn a map or a set into a value that takes no edit.
       const cure = isCollectionType(stored.contentType)
@@ -85,25 +98,37 @@ export class ValueSchema {
    * @throws INVALID_VALUE, INTEGER_OVERFLOW, TIMEOUT, ABORTED, and BAD_REQUEST if JSON cannot
    *   represent the output
    */
-  checkWrite(key: Key, value: unknown, options: PutOptions, old?: StoredValue): MaybePromise<StoredValue> {
+  checkWrite(
+    key: Key,
+    value: unknown,
+    options: PutOptions,
+    old?: StoredValue,
+    ofFunction?: StoredDigits,
+  ): MaybePromise<StoredValue> {
     const stored = isStoredValue(value) ? value : old
     const typeFrom = options.contentType === undefined ? stored : undefined
-    const encode = (output: unknown): StoredValue => {
-      const encoded = encodeReplacement(output as Value, typeFrom)
+    const encode = (output: unknown, digits?: StoredDigits): StoredValue => {
+      const encoded = encodeReplacement(output as Value, typeFrom, digits && { key, digits })
       const { contentType = encoded.contentType } = options
       return new ValueResult(key, { value: encoded.value, contentType, expiresAtMs: undefined })
     }
-    const integers = new LongIntegers()
-    // A copy of an entry passes through the schema as parsed JSON too.
-    if (isStoredValue(value)) integers.watch(value.value)
+    const rounded = ofFunction === undefined || isStoredValue(value) ? undefined : new RoundedValue(value)
+    const encodeExactly = (output: unknown, plain: StoredValue): StoredValue => {
+      // A copy of an entry passes through the schema as parsed JSON too.
+      const digits = isStoredValue(value) ? new StoredDigits() : ofFunction
+      const exact = isStoredValue(value)
+        ? withDigits(key, value, output, digits!)
+        : (rounded?.restore(key, output) ?? output)
+      return exact !== output || digits?.hasSpecial === true ? encode(exact, digits) : plain
+    }
     const cannot = (why: string): string => `Cannot write ${quotedKey(key)}, because ${why}`
-    return andThen(this.#validate(key, value, options), (given) => {
+    return andThen(this.#validate(key, rounded === undefined ? value : rounded.value, options), (given) => {
       if (given.issues !== undefined)
         throw refusal('INVALID_VALUE', key, given, cannot('the value does not match the schema'))
       const stored = encode(given.value)
       return andThen(this.#validate(key, stored, options), (read) => {
         if (read.issues === undefined && Buffer.compare(encode(read.value).value, stored.value) === 0)
-          return new ValueResult(key, { ...stored, value: integers.restore(key, stored.value, isJson(stored)) })
+          return encodeExactly(given.value, stored)
         const what = cannot(
           `the schema would ${read.issues === undefined ? 'change' : 'refuse'} the stored value in a read`,
         )
@@ -125,6 +150,7 @@ export class ValueSchema {
     value: unknown,
     options: PutOptions,
     replaced: readonly StoredValue[],
+    digits: StoredDigits,
   ): MaybePromise<StoredValue> {
     const olds = replaced.filter(isJson)
     const refuse = (path: string): never => {
@@ -132,21 +158,24 @@ export class ValueSchema {
       const advice = 'They would be lost. Let the schema keep unknown fields, as looseObject does, or use put'
       throw refusal('INVALID_VALUE', key, { issues: [] }, what, advice)
     }
-    return andThen(this.checkWrite(key, value, options, replaced[0]), (checked) => {
+    return andThen(this.checkWrite(key, value, options, replaced[0], digits), (checked) => {
       if (!isJson(checked)) return checked
       // The function may have changed its arguments, so the schema runs again.
-      const outputs = mapInOrder(olds, (old) => this.checkRead(key, old, options))
+      const outputs = mapInOrder(olds, (old) => this.checkRead(key, old, options, digits))
       return andThen(outputs, (seen) => {
-        const [next, kept] = [checked.json(), checked.json<Value>()]
+        const [next, kept] = [parseWithLiterals(checked.text()), parseWithLiterals(checked.text()) as Value]
         for (const [index, old] of olds.entries()) {
-          const path = keepUnseen(old.json(), JSON.parse(JSON.stringify(seen[index]) ?? 'null'), next, kept)
+          const [stored, shown] = digits.hasSpecial
+            ? [parseWithLiterals(old.text()), parseWithLiterals(digits.stringify(key, seen[index] ?? null))]
+            : [old.json(), JSON.parse(JSON.stringify(seen[index]) ?? 'null')]
+          const path = keepUnseen(stored, shown, next, kept)
           if (path !== undefined) refuse(path)
         }
         if (isSameJson(kept, next)) return checked
         const whole = new ValueResult(key, { ...checked, value: encodeValue(kept) })
         // A schema that renames a field may prefer the old name, which would undo the update.
         return andThen(this.#validate(key, whole, options), (read) =>
-          read.issues === undefined && isSameJson(read.value, next) ? whole : refuse(''),
+          read.issues === undefined && isSameJson(read.value, checked.json()) ? whole : refuse(''),
         )
       })
     })
@@ -165,6 +194,13 @@ export class ValueSchema {
     }
     return isPromise(work) ? limited(Promise.resolve(work).catch(verdictOfThrown), key, timeoutMs, signal) : work
   }
+}
+
+/** Returns the schema's `output` for a stored value with bigints, and tells `digits` the stored literals. */
+function withDigits(key: Key, stored: StoredValue, output: unknown, digits: StoredDigits): unknown {
+  if (!isJson(stored)) return output
+  const text = stored.text()
+  return digits.addIfPlain(key, text) ? output : new RoundedValue(digits.parse(key, text)).restore(key, output)
 }
 
 /** Waits for an asynchronous schema. Rejects with TIMEOUT or ABORTED. */

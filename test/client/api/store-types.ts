@@ -100,6 +100,10 @@ export async function noTypeArgument(): Promise<void> {
   typeOf(await strong.update('a', async () => [1])).is<Entry>()
   typeOf(await strong.update('a', async () => undefined)).is<Entry | undefined>()
   typeOf(await strong.update('a', () => Promise.resolve(undefined))).is<Entry | undefined>()
+  typeOf(await strong.update<number | bigint>('a', (n = 0) => BigInt(n) + 1n)).is<Entry>()
+  await strong.transaction((tx) => tx.put('a', 1n))
+  // @ts-expect-error: only a function can write a bigint
+  await strong.put('a', 1n)
   typeOf(await store.resolve('a', async () => null)).is<Entry | undefined>()
 }
 

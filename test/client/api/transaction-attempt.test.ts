@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
-import { LongIntegers } from '../../../src/client/api/long-integers.ts'
+import { StoredDigits } from '../../../src/client/api/numbers/stored-digits.ts'
 import { Prefetcher } from '../../../src/client/api/read-modify-write/prefetcher.ts'
 import type { RetriedCall } from '../../../src/client/api/read-modify-write/retried-call.ts'
 import { type BucketOfStore, SeparateCalls } from '../../../src/client/api/read-modify-write/separate-calls.ts'
@@ -9,12 +9,12 @@ import { TransactionAttempt } from '../../../src/client/api/read-modify-write/tr
 
 test('A commit has succeeded if its repeat finds that the first response was too large to store', async () => {
   const commitWith = async (error: SunwiseError): Promise<void> => {
-    const integers = new LongIntegers()
+    const digits = new StoredDigits()
     const attempt = new TransactionAttempt({
       call: {} as RetriedCall,
       prefetcher: new Prefetcher(),
-      separate: new SeparateCalls({ store: {}, name: 'strong' } as BucketOfStore, integers),
-      integers,
+      separate: new SeparateCalls({ store: {}, name: 'strong' } as BucketOfStore, digits),
+      digits,
       schema: undefined,
       options: {},
       send: () => Promise.reject(error),

@@ -8,7 +8,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { SunwiseError } from '../../../base/errors.ts'
 import { quotedKey } from '../key-bytes.ts'
-import type { LongIntegers } from '../long-integers.ts'
+import { type StoredDigits, separateValues } from '../numbers/stored-digits.ts'
 import type { FoundValues } from '../results.ts'
 import type { Key, KeyRange } from '../store.ts'
 import { type OwnKey, ownKeyOf } from '../to-bytes.ts'
@@ -72,7 +72,7 @@ export class SeparateCall {
   }
 
   recordRead(key: Key, { values, etag }: Pick<FoundValues, 'values' | 'etag'>): void {
-    for (const run of this.#runs) for (const { value } of values) run.watch(value)
+    for (const { value } of values) separateValues.set(value, () => SeparateCalls.digitsAmong(this.#runs))
     this.recordPresence(key, values.length > 0, etag)
   }
 
@@ -124,16 +124,16 @@ export class SeparateCall {
 /** The separate calls of one run of a function. Call `close` when its attempt has ended. */
 export class SeparateCalls {
   readonly #bucket: BucketOfStore
-  readonly #integers: LongIntegers
+  #digits: StoredDigits | undefined
   /** By `idOfKey`. Ranges have no id. */
   #uses: Map<string | undefined, SeparateUse[]> | undefined
   #count = 0
   #hasRead = false
   #isOpen = true
 
-  constructor(bucket: BucketOfStore, integers: LongIntegers) {
+  constructor(bucket: BucketOfStore, digits: StoredDigits) {
     this.#bucket = bucket
-    this.#integers = integers
+    this.#digits = digits
     openRuns++
   }
 
@@ -142,6 +142,12 @@ export class SeparateCalls {
     const outer = openRuns === 0 ? undefined : enclosing.getStore()
     const runs = outer?.filter((run) => run.#isOpen && run.#bucket.name === bucket.name) ?? none
     return runs.length === 0 ? undefined : new SeparateCall(bucket, method, runs)
+  }
+
+  /** Returns the digits of the innermost of `runs` that encloses the present code. */
+  static digitsAmong(runs: readonly SeparateCalls[]): StoredDigits | undefined {
+    const run = enclosing.getStore()?.findLast((each) => runs.includes(each))
+    return run === undefined ? undefined : run.#digits
   }
 
   /** Whether the present code belongs to a function that is running. */
@@ -154,10 +160,6 @@ export class SeparateCalls {
     const outer = enclosing.getStore()?.filter((run) => run.#isOpen) ?? []
     outer.push(this)
     return enclosing.run(outer, decide)
-  }
-
-  watch(value: Uint8Array): void {
-    if (this.#isOpen) this.#integers.watch(value)
   }
 
   add(id: string | undefined, use: SeparateUse): void {
@@ -200,8 +202,7 @@ export class SeparateCalls {
   /** Frees the records, because a timer or a socket that the function has created keeps its context. */
   close(): void {
     this.#isOpen = false
-    this.#uses = undefined
-    this.#integers.clear()
+    this.#uses = this.#digits = undefined
     openRuns--
   }
 }

@@ -22,8 +22,8 @@ import { pooledCopyOf } from '../../../base/memory/byte-pool.ts'
 import { Limits } from '../../../config.ts'
 import { tagOrKeyOf } from '../../../model/slots.ts'
 import { keyToBytes, quotedKey } from '../key-bytes.ts'
-import type { LongIntegers } from '../long-integers.ts'
 import { andThen, isPromise, type MaybePromise } from '../maybe-async.ts'
+import type { StoredDigits } from '../numbers/stored-digits.ts'
 import { operandOf } from '../operations.ts'
 import { optionsOf, refuseGenerator } from '../option-checks.ts'
 import { type FoundValues, ValueResult } from '../results.ts'
@@ -59,7 +59,7 @@ export type AttemptContext = {
   readonly call: RetriedCall
   readonly prefetcher: Prefetcher | undefined
   readonly separate: SeparateCalls
-  readonly integers: LongIntegers
+  readonly digits: StoredDigits
   readonly schema: ValueSchema | undefined
   /** The limits of each check by the schema. */
   readonly options: CallOptions
@@ -196,11 +196,11 @@ export class TransactionAttempt {
 
   #get(key: Key): MaybePromise<StoredValue | undefined> {
     const used = this.#use(key)
-    const { schema, options } = this.#context
+    const { schema, options, digits } = this.#context
     const checkedValue = (): MaybePromise<StoredValue | undefined> => {
       const { value } = used
       if (value === undefined || schema === undefined) return value
-      return andThen(schema.checkRead(used.key, value, options), (content) => {
+      return andThen(schema.checkRead(used.key, value, options, digits), (content) => {
         ValueResult.setChecked(value, content)
         return value
       })
@@ -213,14 +213,14 @@ export class TransactionAttempt {
     return Promise.all(keys.map((key) => this.#get(key)))
   }
 
-  #put(key: Key, value: Value, given: ValueOptions): void {
+  #put(key: Key, value: Value | bigint, given: ValueOptions): void {
     optionsOf.putInTransaction.check(given)
     const [used, options] = [this.#use(key), ownOptionsOf(given)]
-    const { schema, options: limits } = this.#context
+    const { schema, options: limits, digits } = this.#context
     this.#write(used, () => {
       if (schema === undefined) return used.put(value, options)
       const replaced = [used.value ?? []].flat()
-      const checked = schema.checkUpdate(used.key, value, { ...limits, ...options }, replaced)
+      const checked = schema.checkUpdate(used.key, value, { ...limits, ...options }, replaced, digits)
       return andThen(checked, (stored) => used.put(stored, options))
     })
   }
@@ -308,7 +308,7 @@ export class TransactionAttempt {
       const message = `Cannot use ${quotedKey(own)}: a transaction has at most ${this.#keys.length} keys. Split it`
       throw new SunwiseError('REQUEST_TOO_LARGE', message)
     }
-    const used = new TransactionKey(id, own, this.#context.integers)
+    const used = new TransactionKey(id, own, this.#context.digits)
     this.#keys.push(used)
     return used
   }

@@ -7,7 +7,7 @@ import { DefaultType } from '../../../model/versions/content-types.ts'
 import { incremented } from '../../../model/versions/counter.ts'
 import { dateNow } from '../../../os/real-time.ts'
 import { quotedKey } from '../key-bytes.ts'
-import type { LongIntegers } from '../long-integers.ts'
+import type { StoredDigits } from '../numbers/stored-digits.ts'
 import { operandOf, writeRequestOf } from '../operations.ts'
 import { type FoundValues, ValueResult } from '../results.ts'
 import type { StoredValue, TransactionIncrementOptions, Value, ValueOptions } from '../store.ts'
@@ -46,7 +46,7 @@ export class TransactionKey {
   pending: Promise<void> | undefined
   /** What separate calls had done with the key when the function last wrote it. */
   separateUses: readonly SeparateUse[] | undefined
-  readonly #integers: LongIntegers
+  readonly #digits: StoredDigits
   /** Undefined unless the key was read from the store. */
   #guard: Guard | undefined
   /** Undefined until the key is read, put or deleted. */
@@ -55,10 +55,10 @@ export class TransactionKey {
   /** The sum of the increments of a key without a state. The store adds it, so it needs no check. */
   #increment: { readonly by: number; readonly options: TransactionIncrementOptions } | undefined
 
-  constructor(id: string, key: OwnKey, integers: LongIntegers) {
+  constructor(id: string, key: OwnKey, digits: StoredDigits) {
     this.id = id
     this.key = key
-    this.#integers = integers
+    this.#digits = digits
   }
 
   /** Whether `value` is known without a request. */
@@ -91,11 +91,10 @@ export class TransactionKey {
   get value(): StoredValue | undefined {
     const { values, expiry } = this.#state ?? emptyState
     if (values[0] === undefined) return undefined
-    this.#integers.watch(values[0].value)
-    if (this.#write === undefined) return new ValueResult(this.key, values[0])
+    if (this.#write === undefined) return new ValueResult(this.key, values[0], this.#digits)
     const modifiedAtMs = dateNow()
     const expiresAtMs = Number.isFinite(expiry.ttlMs) ? modifiedAtMs + expiry.ttlMs! : expiry.expiresAtMs
-    return new ValueResult(this.key, { ...values[0], expiresAtMs, modifiedAtMs })
+    return new ValueResult(this.key, { ...values[0], expiresAtMs, modifiedAtMs }, this.#digits)
   }
 
   /** Returns the check that the key is still as it was read. */
@@ -121,9 +120,9 @@ export class TransactionKey {
     if (this.#increment !== undefined) this.increment(this.#increment.by, this.#increment.options)
   }
 
-  /** @throws BAD_REQUEST if the value cannot be stored, and INTEGER_OVERFLOW if it would lose digits */
-  put(value: Value, options: ValueOptions): void {
-    const seen = { key: this.key, winner: this.value, integers: this.#integers }
+  /** @throws BAD_REQUEST if the value cannot be stored */
+  put(value: Value | bigint, options: ValueOptions): void {
+    const seen = { key: this.key, winner: this.value, digits: this.#digits }
     this.#apply(replace(this.#state ?? emptyState, seen, value, options))
   }
 

@@ -9,7 +9,7 @@
  * setting or a counter run side by side.
  */
 import type { CallSteps } from '../back-pressure/queued-transport.ts'
-import { LongIntegers } from '../long-integers.ts'
+import { StoredDigits } from '../numbers/stored-digits.ts'
 import type { FoundValues } from '../results.ts'
 import type { CallOptions, Transaction } from '../store.ts'
 import type { OwnKey } from '../to-bytes.ts'
@@ -85,9 +85,9 @@ class TransactionRun {
     const { bucket, decide, schema, options } = this.#request
     const [call, prefetcher] = [this.#call, this.#prefetcher]
     const send = (operations: readonly OperationOrCheck[]): Promise<Committed> => this.#send(operations)
-    const integers = new LongIntegers()
-    const separate = new SeparateCalls(bucket, integers)
-    const attempt = new TransactionAttempt({ call, prefetcher, separate, integers, schema, options, send })
+    const digits = new StoredDigits()
+    const separate = new SeparateCalls(bucket, digits)
+    const attempt = new TransactionAttempt({ call, prefetcher, separate, digits, schema, options, send })
     try {
       if (this.#check !== undefined) await this.#check.prepare()
       if (call.isSettled) return []

@@ -2,15 +2,13 @@
 import { SunwiseError } from '../../../base/errors.ts'
 import { lastExpiryOf } from '../../../base/key-state.ts'
 import type { CallOption, WithAll } from '../../../model/request-options.ts'
-import { DefaultType } from '../../../model/versions/content-types.ts'
-import type { LongIntegers } from '../long-integers.ts'
+import type { StoredDigits } from '../numbers/stored-digits.ts'
 import { writeRequestOf } from '../operations.ts'
-import { type FoundValues, isStoredValue, type PlainValue, textOfContext } from '../results.ts'
+import { type FoundValues, type PlainValue, textOfContext } from '../results.ts'
 import type { CallOptions, ExpiryOptions, Key, PutOptions, ResolveOptions, StoredValue, Value } from '../store.ts'
 import type { OwnKey } from '../to-bytes.ts'
 import { noOptions, StoreOperation } from '../transport.ts'
-import { formOfStored } from '../value-decoding.ts'
-import { contentTypeOf, encodeReplacement, encodeValue } from '../value-encoding.ts'
+import { encodeReplacement, encodeValue } from '../value-encoding.ts'
 
 /** A put, or a delete if `value` is undefined. */
 export type Replacement = {
@@ -44,34 +42,32 @@ export function stateOf({ receipt, values, etag, context }: FoundValues): Update
 }
 
 /** What a function has seen of a key. `winner` is the first of its values. */
-type Seen = { readonly key: Key; readonly winner: StoredValue | undefined; readonly integers: LongIntegers }
+type Seen = { readonly key: Key; readonly winner: StoredValue | undefined; readonly digits: StoredDigits }
 
 /**
  * Returns the write that replaces the values of a key by `next`, and the state after it.
  *
- * @throws BAD_REQUEST if `next` cannot be stored, and INTEGER_OVERFLOW if it would lose digits
+ * @throws BAD_REQUEST if `next` cannot be stored
  */
 export function replace(
   state: UpdateKeyState,
-  { key, winner, integers }: Seen,
-  next: Value,
+  { key, winner, digits }: Seen,
+  next: Value | bigint,
   options: ResolveOptions,
 ): { write: Replacement; state: UpdateKeyState } {
   const { ttlMs, expiresAtMs, contentType: givenType } = options
   const { value: bytes, contentType } =
-    givenType === undefined ? encodeReplacement(next, winner) : { value: encodeValue(next), contentType: givenType }
+    givenType === undefined
+      ? encodeReplacement(next, winner, { key, digits })
+      : { value: encodeValue(next, { key, digits }), contentType: givenType }
   // The application may reuse its bytes while the functions of later calls run.
-  const value = new Uint8Array(integers.restore(key, bytes, isJson(next)))
+  const value = new Uint8Array(bytes)
   const expiry = (ttlMs ?? expiresAtMs) === undefined ? state.expiry : ({ ttlMs, expiresAtMs } as ExpiryOptions)
   return {
     write: { value, contentType, expiry },
     state: { values: [{ value, contentType, expiresAtMs: undefined }], expiry, guard: {} },
   }
 }
-
-/** Whether a value is a number or another parsed one, as opposed to a text with the application's own digits. */
-const isJson = (next: Value): boolean =>
-  isStoredValue(next) ? formOfStored(next) === 'json' : contentTypeOf(next) === DefaultType.json
 
 /** Like the result of `replace`, for a delete. */
 export const removal: { readonly write: Replacement; readonly state: UpdateKeyState } = {

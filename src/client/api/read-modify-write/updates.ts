@@ -16,8 +16,8 @@ import type { CallOption, OptionNameIn, WithAll } from '../../../model/request-o
 import type { CallSteps } from '../back-pressure/queued-transport.ts'
 import { awakeNow, limitOf } from '../back-pressure/time-limit.ts'
 import { quotedKey } from '../key-bytes.ts'
-import { LongIntegers } from '../long-integers.ts'
 import { isPromise, type MaybePromise } from '../maybe-async.ts'
+import { StoredDigits } from '../numbers/stored-digits.ts'
 import { entryOf, type FoundValues, type TransportWriteResponse, ValueResult, writtenOf } from '../results.ts'
 import type { CallOptions, Entry, GetOptions, NextValue, ResolveOptions, StoredValue, Written } from '../store.ts'
 import type { OwnKey } from '../to-bytes.ts'
@@ -53,7 +53,7 @@ export type UpdateRequest = {
   readonly bucket: BucketOfStore
   readonly key: OwnKey
   /** Calls the application's function with the values of the key. */
-  readonly next: (values: readonly StoredValue[]) => NextValue
+  readonly next: (values: readonly StoredValue[], digits: StoredDigits) => NextValue
   /** The context for `next`. The queue of a key runs in that of its first caller, which has another active span. */
   readonly caller: AsyncResource
   readonly needsStrongBucket: boolean
@@ -204,15 +204,14 @@ class UpdateQueue implements Attempts {
     const isFull = (): boolean => awakeNow() >= endMs || bytes >= sharedUpdatesBytesMax
     for (const call of calls) {
       if (call.isSettled) continue
-      const { bucket, key, options } = call.request
+      const { bucket, key, options, next } = call.request
       const isFirst = decisions.length === 0
       if (!isFirst && isFull()) break
-      const integers = new LongIntegers()
-      const separate = new SeparateCalls(bucket, integers)
+      const digits = new StoredDigits()
+      const separate = new SeparateCalls(bucket, digits)
       try {
-        const values = state.values.map((value) => new ValueResult(key, value))
-        for (const { value } of values) integers.watch(value)
-        const work = this.#run(call, separate, values, isFirst, endMs)
+        const values = state.values.map((value) => new ValueResult(key, value, digits))
+        const work = this.#run(call, () => separate.run(() => next(values, digits)), isFirst, endMs)
         const value = isPromise(work) ? await work : work
         if (value === unfinished) break
         if (changesNothing(value, state)) {
@@ -223,7 +222,7 @@ class UpdateQueue implements Attempts {
         // A separate read cannot see the earlier writes of this attempt, which have not been sent.
         if (reads.length > 0 && state !== stored) break
         if (reads.some((read) => contradicts(bucket, read, found))) return [...decisions, { call, isOutdated: true }]
-        const seen = { key, winner: values[0], integers }
+        const seen = { key, winner: values[0], digits }
         const replaced = value === null ? removal : replace(state, seen, value!, options)
         decisions.push({ call, write: writeOfKey(key, replaced.write, state.guard, options) })
         state = replaced.state
@@ -240,13 +239,11 @@ class UpdateQueue implements Attempts {
   /** Calls the function of a call, and waits for it. Only the oldest call may take longer than until `endMs`. */
   #run(
     call: UpdateCall,
-    separate: SeparateCalls,
-    values: readonly StoredValue[],
+    next: () => NextValue,
     isOldest: boolean,
     endMs: number,
   ): MaybePromise<Awaited<NextValue> | typeof unfinished> {
-    const { next, caller } = call.request
-    const work = caller.runInAsyncScope(() => separate.run(() => next(values)))
+    const work = call.request.caller.runInAsyncScope(next)
     if (!isPromise(work)) return work
     return isOldest ? this.#waitInTurn(call, work) : call.waitFor(work, endMs)
   }
