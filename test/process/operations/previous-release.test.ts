@@ -20,16 +20,20 @@ import { restartWith, statusAt, UpgradeLoad, urlOf } from './rolling-upgrade.ts'
 
 const project = join(import.meta.dirname, '..', '..', '..')
 const { commit, clusterVersion } = previousRelease()
+const buckets = ['default', 'merging', 'strong']
 const options = { random: new SeededRandom('previous release'), hasHook: false, log: () => {} }
 
 // If the whole history lacks the commit, the pin is wrong, and the test must fail.
 const git = (...words: string[]) =>
   spawnSync('git', ['--git-dir', join(project, '.git'), ...words], { encoding: 'utf8' })
 const hasHistory = git('rev-parse', '--is-shallow-repository').stdout === 'false\n'
-const skip =
-  !hasHistory && git('cat-file', '-e', commit).status !== 0 && 'there is no git history with the previous release'
+const lacks = (commit: string) =>
+  !hasHistory && git('cat-file', '-e', commit).status !== 0 && 'there is no git history with that release'
 
-function buildPrevious(): string {
+/** Release 0.1.0, which has cluster version 1. */
+const firstRelease = 'c955cb554cac86397c2686668748c6f2a9525af4'
+
+function buildOf(commit: string): string {
   const copy = temporaryDirectory()
   const { status, stderr } = git('archive', '-o', join(copy, 'sources.tar'), commit)
   assert.equal(status, 0, `Cannot read the pinned commit ${commit}: ${stderr}`)
@@ -55,9 +59,9 @@ async function keysWithinBounds(bucket: Bucket): Promise<string[]> {
 }
 
 test('The previous release upgrades to this build and back, and then raises its version (nightly)', {
-  skip,
+  skip: lacks(commit),
 }, async () => {
-  const [previous, current] = [buildPrevious(), builtProgram()]
+  const [previous, current] = [buildOf(commit), builtProgram()]
   const [, build] = /^sunwise (\S+\+[0-9a-f]{8}\S*) /.exec(await sunwise(current, 'version'))!
   await using cluster = new TorturedCluster({ ...options, program: previous, flags: redisFlags })
   await cluster.begin(3)
@@ -66,35 +70,43 @@ test('The previous release upgrades to this build and back, and then raises its 
   await using client = connect({ endpoints, ...patient })
   await using other = connect({ endpoints: endpoints.toReversed(), ...patient })
   await client.putBucket('merging', { conflict: 'merge' })
-  const buckets = ['default', 'merging', 'strong']
   for (const name of buckets) await client.bucket(name).put('saved', name)
   for (const name of buckets) for (const post of [1, 2, 3]) await client.bucket(name).put(`{feed}${post}`, name)
+  using seed = await RespClient.connect(nodes[0]!.server!.redisPort)
+  await seed.callPatiently('SET', 'saved', 'redis')
   await using load = new UpgradeLoad([client, other])
 
   let redisCount = 0
-  /** Every node has the same database 0, which is the bucket `strong`. Version 1 splits an MSET. */
-  const checkRedis = async (version: number): Promise<void> => {
+  /** Every node has the same database 0, and commits a transaction that watches an absent key. */
+  const checkRedis = async (): Promise<void> => {
     for (const { server } of nodes) {
       using redis = await RespClient.connect(server!.redisPort)
-      assert.equal(await redis.callPatiently('GET', 'saved'), 'strong')
-      assert.equal(await redis.callPatiently('INCR', 'of redis'), ++redisCount)
-      assert.match(
-        JSON.stringify(await redis.callPatiently('MSET', 'a', 1, 'b', 2)),
-        version === 1 ? /OK/ : /CROSSSLOT/,
-      )
+      assert.equal(await redis.callPatiently('GET', 'saved'), 'redis')
+      for (const command of [['WATCH', '{count}lock'], ['MULTI'], ['INCR', '{count}']])
+        await redis.callPatiently(...command)
+      assert.deepEqual(await redis.call('EXEC'), [++redisCount])
+      assert.equal(await redis.callPatiently('PUBLISH', 'nobody', 'listens'), 0)
     }
   }
-  /** A node of this build counts, and watches within bounds, beside the others, which refuse to. */
   const checkRanges = async (): Promise<void> => {
     for (const node of nodes) {
       await using own = connect({ endpoints: [urlOf(node)], ...patient })
-      const isCurrent = node.server!.stderr.includes(`Sunwise ${build} serves`)
-      const check = async (result: Promise<unknown>, expected: unknown): Promise<void> =>
-        isCurrent ? assert.deepEqual(await result, expected) : await assert.rejects(result, /sunwise cluster upgrade/)
       for (const name of buckets) {
-        await check(own.bucket(name).count({ prefix: 'saved' }), 1)
-        await check(keysWithinBounds(own.bucket(name)), ['{feed}2'])
+        assert.equal(await own.bucket(name).count({ prefix: 'saved' }), 1)
+        assert.deepEqual(await keysWithinBounds(own.bucket(name)), ['{feed}2'])
       }
+    }
+  }
+  /** Both builds accept each other's contexts, and recognize a repeated increment. */
+  const checkIdentities = async (): Promise<void> => {
+    let context = (await client.get('shared'))?.context
+    for (const node of nodes) {
+      await using own = connect({ endpoints: [urlOf(node)], ...patient })
+      await own.put('shared', node.name, context === undefined ? {} : { context })
+      const entry = await own.get('shared')
+      assert.equal(entry?.text(), node.name)
+      context = entry.context
+      assert.equal((await own.bucket('strong').increment('paid', 10, { idempotencyKey: 'once' })).total, 10)
     }
   }
   const checkStatus = async (version = clusterVersion): Promise<void> => {
@@ -112,8 +124,9 @@ test('The previous release upgrades to this build and back, and then raises its 
         /^sunwise_peer_messages_malformed_total 0$/m,
       )
     }
-    await checkRedis(version)
+    await checkRedis()
     await checkRanges()
+    await checkIdentities()
   }
   const checkBackup = async (writer: string, endpoint: string, reader: string): Promise<void> => {
     const backups = temporaryPath()
@@ -123,7 +136,7 @@ test('The previous release upgrades to this build and back, and then raises its 
     await using restored = connect({ endpoints: [server.ready.http], ...patient })
     for (const name of buckets) assert.equal((await restored.bucket(name).get('saved'))?.text(), name)
     using redis = await RespClient.connect(server.redisPort)
-    assert.equal(await redis.callPatiently('GET', 'saved'), 'strong')
+    assert.equal(await redis.callPatiently('GET', 'saved'), 'redis')
   }
 
   for (const program of [current, previous, current]) {
@@ -134,12 +147,52 @@ test('The previous release upgrades to this build and back, and then raises its 
       if (node === nodes[0]) await checkBackup(program, urlOf(node), program === current ? previous : current)
     }
   }
-  assert.match(await sunwise(current, 'cluster', 'upgrade', '--endpoint', endpoints[0]!), /refuses a Redis MSET/)
+  assert.match(await sunwise(current, 'cluster', 'upgrade', '--endpoint', endpoints[0]!), /from 2 to 3/)
   await checkStatus(supportedVersions.newest)
   await restartWith(cluster, load, nodes[0]!, current)
   await checkStatus(supportedVersions.newest)
   await checkBackup(current, endpoints[0]!, current)
   await load.finish(() => cluster.recover())
+  assert.deepEqual(cluster.wrong, [])
+})
+
+test('A cluster of the first release opens whole after a stop of all nodes (nightly)', {
+  skip: lacks(firstRelease),
+}, async () => {
+  await using cluster = new TorturedCluster({ ...options, program: buildOf(firstRelease), flags: redisFlags })
+  await cluster.begin(3)
+  const { nodes } = cluster
+  const check = async (version: number): Promise<void> => {
+    for (const node of nodes) {
+      assert.equal((await statusAt(node.server!)).clusterVersion, version)
+      await using own = connect({ endpoints: [urlOf(node)], ...patient })
+      for (const name of buckets) {
+        assert.equal((await own.bucket(name).get('saved', { r: 'one' }))?.text(), name)
+        assert.equal(await own.bucket(name).get('deleted'), undefined)
+        assert.equal(await own.bucket(name).count(), 1)
+      }
+      using redis = await RespClient.connect(node.server!.redisPort)
+      assert.equal(await redis.callPatiently('GET', 'saved'), 'strong')
+    }
+  }
+  await using client = connect({ endpoints: nodes.map(urlOf), ...patient })
+  await client.putBucket('merging', { conflict: 'merge' })
+  for (const name of buckets) {
+    for (const key of ['saved', 'deleted']) await client.bucket(name).put(key, name)
+    await client.bucket(name).delete('deleted')
+  }
+  await cluster.recover()
+  for (const node of nodes) {
+    await cluster.stop(node)
+    node.program = builtProgram()
+  }
+  await cluster.recover()
+  await check(1)
+  assert.match(
+    await sunwise(builtProgram(), 'cluster', 'upgrade', '--endpoint', urlOf(nodes[0]!)),
+    /refuses a Redis MSET/,
+  )
+  await check(supportedVersions.newest)
   assert.deepEqual(cluster.wrong, [])
 })
 
