@@ -165,7 +165,7 @@ export class EpochGate {
    * Call this with each new epoch. After a network partition, one can arrive before this node
    * notices that it must catch up. The change has not waited for this node's threads then.
    */
-  adopt(): void {
+  learn(): void {
     const nowMs = this.#options.clock.monotonicMs()
     if (this.sync.currentUntilMs < nowMs) this.#outdatedUntilMs = nowMs + applyMsMax
   }

@@ -467,6 +467,10 @@ export class MemberLifecycle {
         [Channel.epochs]: (from, message) =>
           this.gate?.sync.receive(from.nodeId, afterChannel(message), clock.monotonicMs()) ?? true,
       },
+      learned: (topology) => {
+        this.gate?.learn()
+        resources.learned?.(topology)
+      },
       adopted: (topology) => this.member && this.#adopt(this.member, topology),
       forked: (epoch, other) => this.#log.forked(epoch, other, this.member?.topology),
     })
@@ -479,7 +483,6 @@ export class MemberLifecycle {
   #adopt(member: ClusterMember, topology: Topology): void {
     const { network, adopted, logger } = this.#options
     this.gate ??= new EpochGate({ ...this.#options, member, send: (to, bytes) => network().send(to, bytes, 'bulk') })
-    this.gate.adopt()
     this.#own = this.#registration.ownIn(topology)
     // An operator may remove the node even before it serves.
     if (this.#own !== undefined) this.#recordMember()

@@ -79,12 +79,14 @@ class UsersFixture extends MemberFixture {
 
 /** Makes a member without users wait for `before`, until it passes metadata on to its threads. */
 function delayAdoption(context: TestContext, before: () => Promise<unknown>): void {
-  const { adopt } = MetadataRegistry.prototype
-  async function delayed(this: MetadataRegistry, agreed: Metadata): Promise<void> {
-    if (!this.hasUsers) await before()
-    await adopt.call(this, agreed)
+  for (const name of ['learn', 'adopt'] as const) {
+    const original = MetadataRegistry.prototype[name]
+    async function delayed(this: MetadataRegistry, agreed: Metadata): Promise<void> {
+      if (!this.hasUsers) await before()
+      await original.call(this, agreed)
+    }
+    context.mock.method(MetadataRegistry.prototype, name, delayed)
   }
-  context.mock.method(MetadataRegistry.prototype, 'adopt', delayed)
 }
 
 test('Every member applies a change of users, at once or when it returns (slow)', async (context) => {
@@ -97,7 +99,7 @@ test('Every member applies a change of users, at once or when it returns (slow)'
 
   await context.test("a waiting node accepts only the admin from its file, and then its cluster's users", async () => {
     const statusesAtB = (): Promise<number[]> =>
-      Promise.all([undefined, root, basic('other:open sesame')].map((login) => fixture.status('b', login)))
+      Promise.all([undefined, root, basic('other:open sesame')].map((login) => fixture.status('b', login, '/v1/users')))
     assert.deepEqual(await statusesAtB(), [401, 401, 200])
     await fixture.init()
     await Promise.all(names.map((name) => fixture.server(name).joined))
