@@ -88,6 +88,7 @@ export function buildProgram(terminal: Terminal, machinery: Machinery, done: (co
   add(cluster, ['clusterInit', 'clusterRecover', 'clusterUpgrade', 'clusterAdd', 'clusterLeave'], changes)
   add(cluster, ['clusterStay', 'clusterReplace', 'clusterAdjust', 'clusterRemove', 'clusterHome'], changes)
   add(cluster, ['clusterReplicas', 'clusterHealAfter'], changes)
+  add(cluster, ['clusterKeep'], () => import('./node/keep-command.ts'))
   add(program, ['repair'], () => import('./cluster/repair-command.ts'))
   add(program, ['version'], () => import('./version-command.ts'))
   return program

@@ -42,6 +42,8 @@ export const firstVersionWith = {
   removedWithData: 2,
   /** For a count, replicas send tallies instead of their keys. */
   tallies: 2,
+  /** A node records that it founded a cluster without data, and members probe the addresses of all absent ones. */
+  emptyFounding: 3,
 } as const
 
 /** What changes for clients when a version becomes active. */

@@ -47,6 +47,7 @@ export class PeersDouble {
         hasDuplicateAt: async () => false,
         traffic: () => ({ connected: 0, queueBytes: 0, counters: new PeerCounters() }),
         refusals: () => [],
+        probe: () => {},
         setCluster: () => {},
         setVersions: () => {},
         close: async () => {

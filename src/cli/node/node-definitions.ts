@@ -36,5 +36,9 @@ export const nodeCommands = {
     'copy the store in --data-dir to a new data directory, also while it runs. Not for members of a cluster',
   ),
   verify: directory('verify', 'check all tables and logs of a data directory for damage'),
+  clusterKeep: definer(['dataDir'], {})(
+    'keep',
+    'let a node keep its new cluster, after it has stopped because another cluster expects a member at its address',
+  ),
   version: local('version', 'print versions'),
 }

@@ -9,6 +9,7 @@ import type { Creation, NewMember } from '../../cluster/topology/transitions.ts'
 import type { Catalog, Clock, Done, Logger, Network, Random } from '../../env.ts'
 import type { ClusterMember } from '../member.ts'
 import type { ClusterMemberOptions } from '../member-options.ts'
+import type { EmptyFounding } from './empty-founding.ts'
 import type { EpochGateOptions } from './epoch-gate.ts'
 
 /** The operator's settings for this node as a member. */
@@ -37,12 +38,17 @@ export type MemberStatus = 'noCluster' | 'waiting' | 'member' | 'removed'
 
 /** What a node remembers of its lifecycle, beside the topology. A write is durable at its callback. */
 export type LifecycleRecord = {
+  /** The path of the data directory, for messages. */
+  readonly directory: string
   /** Whether the node has no data. */
   isEmpty(): boolean
   /** Returns the cluster that has admitted the node, or else the one that it would found. */
   cluster(): Omit<ClusterIdentity, 'clusterVersion'>
   /** Returns the buckets and users with which the node would found a cluster. */
   metadata(): Omit<Creation, 'clusterId' | 'member'>
+  /** Undefined unless the node has founded a cluster alone and without data, and no operator has confirmed that. */
+  emptyFounding(): EmptyFounding | undefined
+  putEmptyFounding(founding: EmptyFounding, done: Done): void
   /** Whether a cluster has admitted the node. */
   isJoining(): boolean
   putJoining(cluster: ClusterIdentity, done: Done): void
@@ -60,6 +66,8 @@ export type LifecycleNetwork = Network & {
    * Undefined while not connected.
    */
   versionWith(address: string): number | undefined
+  /** Opens a probe connection, which tells the node at an address that this one expects a member there. */
+  probe(address: string): void
   /** Called when the node has joined a cluster. It then refuses nodes of other clusters. */
   setCluster(clusterId: string): void
 }

@@ -35,11 +35,18 @@
  *   the row `member`   Likewise, but it does not propose itself. If the topology lacks it, it was
  *                      removed or evicted, and it goes from `joining` to `handingOver`.
  *
+ * A node that another cluster has stopped does not start (empty-founding.ts).
+ *
  * The object has no thread, clock or socket of its own: `receive` and `tick` drive it.
  */
 
 import { SunwiseError } from '../../base/errors.ts'
-import { unreleasedDirectory, type VersionRange, versionsText } from '../../cluster/cluster-version.ts'
+import {
+  firstVersionWith,
+  unreleasedDirectory,
+  type VersionRange,
+  versionsText,
+} from '../../cluster/cluster-version.ts'
 import { admissionCodec, type ClusterIdentity, MemberAdmission } from '../../cluster/membership/admission.ts'
 import {
   admissionMessage,
@@ -56,11 +63,13 @@ import { hasSite, type Topology, type TopologyMember } from '../../cluster/topol
 import { decodeTopology } from '../../cluster/topology/topology-codec.ts'
 import { CatalogTopologyLogStore } from '../../cluster/topology/topology-log-store.ts'
 import { isWaiting } from '../../cluster/topology/waiting-nodes.ts'
-import type { Done } from '../../env.ts'
+import type { Done, Priority } from '../../env.ts'
 import type { Callback } from '../../model/requests.ts'
 import { ClusterMember } from '../member.ts'
 import type { ClusterMemberOptions } from '../member-options.ts'
+import { AbsentMembers, expectedNodesOf } from './absent-members.ts'
 import { waitsForCluster, waitsForResponse, waitsForSite, waitsToJoin } from './bootstrap-messages.ts'
+import { type ForeignMember, mistakenFounding } from './empty-founding.ts'
 import { EpochGate } from './epoch-gate.ts'
 import { FounderVote } from './founder-vote.ts'
 import { foundedAlone, foundedTogether } from './founding.ts'
@@ -100,6 +109,8 @@ export function topologyAtStart(
   options: Pick<LifecycleOptions, 'catalog' | 'record' | 'wanted'>,
 ): Topology | undefined {
   const { catalog, record, wanted } = options
+  const expectedBy = record.emptyFounding()?.expectedBy
+  if (expectedBy !== undefined) throw mistakenFounding(expectedBy, record.directory, wanted.name)
   const bytes = new CatalogTopologyLogStore(catalog).read().topology
   if (bytes !== undefined) {
     const topology = decodeTopology(bytes)
@@ -109,8 +120,11 @@ export function topologyAtStart(
     throw new SunwiseError('CATALOG_CORRUPT', 'The catalog has the topology of another cluster; restore a backup')
   }
   if (wanted.join.length > 0 && !record.isEmpty()) {
-    const advice = 'Join with an empty directory, or start without --join'
-    throw unusable(`Cannot join a cluster: this node already has data. ${advice}`)
+    const grow =
+      'To grow it into a cluster, start it with --peer and its own address, and without --join. ' +
+      'Nodes with empty directories then join it, without "sunwise cluster init"'
+    const join = 'To join an existing cluster, use an empty directory'
+    throw unusable(`Cannot join a cluster: this node already has data. ${grow}. ${join}`)
   }
   if (wanted.join.length === 0 && record.isJoining())
     throw unusable('The node has not finished joining its cluster: start it with --join, or with another directory')
@@ -122,8 +136,11 @@ export class MemberLifecycle {
   readonly #registration: Registration
   readonly #log: LifecycleLog
   readonly #vote: FounderVote
+  readonly #absentMembers: AbsentMembers
   #state: State = { name: 'starting' }
   #wasMember: boolean
+  /** Set while the node stores that another cluster expects a member here. It stops afterwards. */
+  #isGivingWay = false
   /** Queries the `--join` addresses, until a member responds. */
   #admission: MemberAdmission | undefined
   /** The `--join` addresses where nodes of another cluster respond. */
@@ -144,6 +161,7 @@ export class MemberLifecycle {
     this.#registration = new Registration(options, (error) => this.#fail(error))
     this.#log = new LifecycleLog(options)
     this.#vote = new FounderVote(options.catalog)
+    this.#absentMembers = new AbsentMembers(options.network)
     this.#wasMember = options.record.wasMember()
   }
 
@@ -204,6 +222,7 @@ export class MemberLifecycle {
     this.#admission?.tick(nowMs)
     this.member?.tick()
     this.gate?.tick(nowMs)
+    if (this.member !== undefined) this.#absentMembers.tick(this.member, nowMs)
     // A node that was away must not act on its outdated topology.
     if (this.gate?.isCatchingUp === true) return
     // A state that has nothing to wait for costs no tick.
@@ -229,21 +248,42 @@ export class MemberLifecycle {
       const founded = foundedTogether(this.#options, this.#registration.namedSelf, others)
       // A crash before the first epoch is stored leaves no cluster, so the response waits for that.
       this.#initDone = done
-      this.open({ founds: founded })
+      this.#openFounded(founded)
     })
   }
 
   /**
-   * Call this when a node of another cluster responds at an address. If that holds for all `--join`
-   * addresses of a member, it stops, because its settings are wrong.
+   * Call this when a node of another cluster refuses a connection to an address. If that holds for
+   * all `--join` addresses of a member, it stops, because its settings are wrong.
    */
-  foundOtherCluster(address: string): void {
+  foundOtherCluster(address: string, priority: Priority): void {
     const { wanted, record } = this.#options
     if (this.#admission === undefined || this.member === undefined || !wanted.join.includes(address)) return
+    // A node at the address of a member may yet give way to a probe.
+    const { topology } = this.member.topologyLog
+    if (priority === 'bulk' && topology && expectedNodesOf(topology).some((node) => node.address === address)) return
     this.#foreignSeeds.add(address)
     if (!this.#seeds.every((seed) => this.#foreignSeeds.has(seed))) return
     const why = `the data directory belongs to cluster ${record.cluster().clusterId}, but those nodes belong to another`
     this.#fail(unusable(`Cannot join ${wanted.join.join(', ')}: ${why}`))
+  }
+
+  /**
+   * Call this when a member of another cluster expects one of its own at this node's address.
+   * Returns whether this node stops, or cannot tell yet. The other member then must not conclude
+   * that its own settings are wrong.
+   */
+  givesWayTo(expectedBy: ForeignMember): boolean {
+    const { record, wanted } = this.#options
+    if (this.#isGivingWay || this.state === 'starting' || this.state === 'stopped') return true
+    const members = this.member?.topologyLog.topology?.members.length ?? 1
+    if (members > 1 || record.emptyFounding() === undefined) return false
+    this.#isGivingWay = true
+    // The node stops even if it cannot store the reason. After a restart, the next probe stops it again.
+    record.putEmptyFounding({ expectedBy }, () =>
+      this.#fail(mistakenFounding(expectedBy, record.directory, wanted.name)),
+    )
+    return true
   }
 
   /**
@@ -299,7 +339,7 @@ export class MemberLifecycle {
     const hasJoin = this.#options.wanted.join.length > 0
     if (stored !== undefined) this.open()
     else if (hasJoin) this.#become({ name: 'seeking' })
-    else this.open({ founds: foundedAlone(this.#options, this.#registration.namedSelf) })
+    else this.#openFounded(foundedAlone(this.#options, this.#registration.namedSelf))
     // Even a member queries the addresses, because they may belong to another cluster.
     if (hasJoin) this.#admission = this.#newAdmission()
     const { founder } = this.#vote
@@ -441,6 +481,17 @@ export class MemberLifecycle {
     if (status === this.status) return
     this.status = status
     this.#options.statusChanged(status)
+  }
+
+  /** Creates the member of a new cluster. An empty founding is stored first, so that no crash hides it. */
+  #openFounded(founds: Topology): void {
+    const { record } = this.#options
+    const isEmpty = founds.members.length === 1 && record.isEmpty()
+    if (!isEmpty || founds.clusterVersion < firstVersionWith.emptyFounding) return this.open({ founds })
+    record.putEmptyFounding({}, (error) => {
+      const failure = error ?? (this.state === 'stopped' ? undefined : errorOf(() => this.open({ founds })))
+      if (failure !== undefined) this.#fail(failure)
+    })
   }
 
   /**

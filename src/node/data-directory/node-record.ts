@@ -25,6 +25,7 @@
  *   users         { users: [{ name, role, ... }], tokens: [{ id, user, ... }] }
  *                 on a cluster member a copy, like the buckets. It has hashes, but no secrets
  *   founder       the node that this one has let found a cluster: member/lifecycle/founder-vote.ts
+ *   foundedEmpty  { expectedBy: { clusterId, address } }: member/lifecycle/empty-founding.ts
  *   joining       {}   present once the node was configured to join a cluster
  *   member        {}   present once the node was a member of its cluster
  *   lost          partitions that may lack data: cluster/repair/resync-list.ts
@@ -44,6 +45,7 @@ import { Limits } from '../../config.ts'
 import type { LogPosition, LogSecret } from '../../engine/storage/log/log-group.ts'
 import { recordedEnds } from '../../engine/storage/log/synced-ends.ts'
 import type { Catalog, CatalogEdit } from '../../env.ts'
+import type { EmptyFounding } from '../../member/lifecycle/empty-founding.ts'
 import type { TopologyBucket } from '../../model/bucket-shape.ts'
 import { redisBucketName } from '../../model/names.ts'
 import { settled } from '../../os/settled.ts'
@@ -82,6 +84,7 @@ export type ActorRow = {
 
 const topologyRowKey = 'topology/topology'
 const settingsRowKey = 'settings'
+const emptyFoundingRowKey = 'foundedEmpty'
 
 /** Forgets the clean stop, so that the next start can tell whether this process run had one. */
 export const startEdit: CatalogEdit = { op: 'delete', key: 'ends' }
@@ -192,6 +195,18 @@ export class NodeRecord {
 
   putMember(): Promise<void> {
     return this.#commit([put('member', {})])
+  }
+
+  get emptyFounding(): EmptyFounding | undefined {
+    return this.#read<EmptyFounding>(emptyFoundingRowKey)
+  }
+
+  putEmptyFounding(founding: EmptyFounding): Promise<void> {
+    return this.#commit([put(emptyFoundingRowKey, founding)])
+  }
+
+  deleteEmptyFounding(): Promise<void> {
+    return this.#commit([{ op: 'delete', key: emptyFoundingRowKey }])
   }
 
   /** Stores the identity of a node that was configured to join a cluster. */

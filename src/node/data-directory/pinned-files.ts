@@ -43,6 +43,8 @@ export type DirectoryPin = AsyncDisposable & {
   readonly recorded: readonly string[]
   /** Whether no node runs on the directory. */
   readonly isOffline: boolean
+  /** The rows of the catalog, if no node runs on the directory. */
+  readonly record?: NodeRecord
 }
 
 /** Returns each table once. Several shards may use parts of the same table. */
@@ -132,7 +134,7 @@ async function openOffline(dataDirectory: string): Promise<DirectoryPin> {
   }
   const damage = { missingLogs: missingLogParts(catalog, disk, log), recorded: recordedDamage(catalog) }
   const held = cleanup.move()
-  return { source, isOffline: true, ...damage, [Symbol.asyncDispose]: () => held.disposeAsync() }
+  return { source, isOffline: true, record, ...damage, [Symbol.asyncDispose]: () => held.disposeAsync() }
 }
 
 function noData(directory: string, why: string): SunwiseError {

@@ -364,6 +364,8 @@ export class EmbeddedStore {
     this.#hasEnded = true
     for (let shard = 0; shard < this.runtime.readers.length; shard++) this.runtime.localShards.shardDown(shard)
     this.#release(error)
+    // Otherwise a member that has failed would go on serving HTTP and other nodes, and keep its directory locked.
+    void this.#worker.terminate()
     if (this.#failure === undefined)
       this.#log(loggedEvent(this.#name ?? this.info.nodeId, 'node.failed', { error: error.message, code: error.code }))
     this.#failure ??= error

@@ -2,7 +2,8 @@
 
 import type { VersionRange } from '../../cluster/cluster-version.ts'
 import type { Peer, Respond } from '../../cluster/replica/peer-network.ts'
-import type { Logger } from '../../env.ts'
+import type { Logger, Priority } from '../../env.ts'
+import type { ForeignMember } from '../../member/lifecycle/empty-founding.ts'
 import type { LifecycleNetwork } from '../../member/lifecycle/lifecycle-options.ts'
 import type { PeerTraffic } from '../transport/peer-counters.ts'
 
@@ -39,9 +40,11 @@ export type OpenPeers = (options: {
    * Called after each attempt to reach an address where a node of another cluster responds. The two
    * nodes exchange no messages.
    */
-  readonly foundOtherCluster: (address: string) => void
+  readonly foundOtherCluster: (address: string, priority: Priority) => void
   /** Called likewise if the cluster there can use only these versions, and this node none of them. */
   readonly foundOtherVersion: (address: string, versions: VersionRange) => void
+  /** See `MemberLifecycle.givesWayTo`. */
+  readonly givesWayTo: (member: ForeignMember) => boolean
   /** Returns the name of the node that the topology has at an address. */
   readonly nameAt?: (address: string) => string | undefined
   readonly logger: Logger

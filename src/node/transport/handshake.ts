@@ -13,7 +13,7 @@
 import * as v from 'valibot'
 import { Codec } from '../../base/codec.ts'
 import { hexId, type Infer, maybe, oneOf, textWhere, versionNumber as version } from '../../base/shape.ts'
-import { type VersionRange, versionsText } from '../../cluster/cluster-version.ts'
+import { firstVersionWith, type VersionRange, versionsText } from '../../cluster/cluster-version.ts'
 import { ClusterLimits } from '../../config.ts'
 import { parsePeerAddress } from './peer-address.ts'
 
@@ -97,6 +97,15 @@ export function identityMismatch(
   if (self.nodeId === other.nodeId) return 'sameNode'
   const areOfOne = self.clusterId === undefined || other.clusterId === undefined || self.clusterId === other.clusterId
   return areOfOne ? undefined : 'cluster'
+}
+
+/**
+ * Returns whether the sender expects a member of its cluster at the address that it has dialed.
+ * It probes only such addresses, but opens bulk connections also to a mistyped `--join`. A build
+ * that does not probe every absent member may have only bulk connections, so these count as well.
+ */
+export function expectsMember({ priority, versions }: Hello): boolean {
+  return priority === 'probe' || versions.newest < firstVersionWith.emptyFounding
 }
 
 /** Returns whether a hello is of another format than this node's. No format has the number 0. */

@@ -13,6 +13,7 @@ import { encodeFrame, FrameDecoder, type FrameFault, FrameType, frameHeaderBytes
 import {
   commonVersion,
   encodeRefused,
+  expectsMember,
   type HandshakeRefusal,
   type Hello,
   handshakeBytesMax,
@@ -174,6 +175,10 @@ export class InboundConnection {
     const isSelf = hello.nodeId === nodeId && hello.address === address()
     if (isSelf) counters.selfGreetings++
     const mismatch = identityMismatch(self, hello)
+    if (mismatch === 'cluster' && this.#givesWayTo(hello)) {
+      this.#refuse(hello, 'closing', undefined, true)
+      return undefined
+    }
     const version = commonVersion(versions(), hello.versions)
     // The version of another cluster says nothing about whether the peer can take part in its own.
     if (version === undefined) {
@@ -193,11 +198,18 @@ export class InboundConnection {
     return undefined
   }
 
-  /** Sends the reason to the peer and closes the connection. `isSelf`: this node dialed itself. */
-  #refuse(hello: Hello | undefined, reason: HandshakeRefusal, more?: string, isSelf = false): void {
+  /** Returns whether this node stops for the sender of a hello, which is in another cluster. */
+  #givesWayTo(hello: Hello): boolean {
+    const { isProven, givesWayTo } = this.#context
+    const { nodeId, clusterId, address } = hello
+    return expectsMember(hello) && isProven(this.#socket, nodeId) && givesWayTo({ clusterId: clusterId!, address })
+  }
+
+  /** Sends the reason to the peer and closes the connection. `isQuiet`: the peer is not at fault. */
+  #refuse(hello: Hello | undefined, reason: HandshakeRefusal, more?: string, isQuiet = false): void {
     const { counters, warn, versions } = this.#context
     counters.count('in', reason)
-    if (!isSelf) warn(hello?.address ?? `${this.#socket.remoteAddress}`, reason, more)
+    if (!isQuiet) warn(hello?.address ?? `${this.#socket.remoteAddress}`, reason, more)
     this.#end()
     const frame = encodeFrame(0, FrameType.refused, encodeRefused({ reason, versions: versions() }))
     this.#socket.end(frame)

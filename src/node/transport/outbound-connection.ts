@@ -159,6 +159,13 @@ export class OutboundConnection {
     return true
   }
 
+  /** Starts to connect, unless the link is up or on its way. */
+  probe(): void {
+    this.#dropIfUnresponsive()
+    this.usedMs = this.#context.nowMs()
+    if (this.#state === 'down') this.#begin()
+  }
+
   #dropIfUnresponsive(): void {
     if (this.#state === 'down') return
     const sinceMs = this.#state === 'up' ? this.#ping?.atMs : this.#phaseBeganMs
@@ -409,7 +416,7 @@ export class OutboundConnection {
     if (!isSelf) this.#context.warn(this.address, problem, more)
     if (problem === 'sameNode') this.#notifyWaiters({ isDuplicate: !isSelf })
     this.close()
-    if (problem === 'cluster') this.#context.foundOtherCluster(this.address)
+    if (problem === 'cluster') this.#context.foundOtherCluster(this.address, this.#priority)
   }
 
   /**

@@ -31,7 +31,9 @@ export type PeerContext = {
   /** Called when a connection was lost, so that messages sent to the address may not have arrived. */
   readonly lost: (address: string) => void
   /** Called if the node at an address belongs to another cluster. */
-  readonly foundOtherCluster: (address: string) => void
+  readonly foundOtherCluster: (address: string, priority: Priority) => void
+  /** Called if a proven member of another cluster expects one of its own here. Returns whether this node stops. */
+  readonly givesWayTo: (member: { readonly clusterId: string; readonly address: string }) => boolean
   /** Called if the cluster of the node at an address can use only these versions, and this node none of them. */
   readonly foundOtherVersion: (address: string, versions: VersionRange) => void
   /** Logs why this node does not talk to a peer. `more` is added to the message. */

@@ -51,7 +51,7 @@ export const peerProbeConnectionsOutMax = 64
 export const peerProbeConnectionsInMax = 256
 
 export type PeerTransportOptions = Partial<
-  Pick<PeerContext, 'returned' | 'lost' | 'foundOtherCluster' | 'foundOtherVersion'>
+  Pick<PeerContext, 'returned' | 'lost' | 'foundOtherCluster' | 'givesWayTo' | 'foundOtherVersion'>
 > &
   Pick<PeerWarningsOptions, 'nameAt'> & {
     /** Sixteen lower-case hexadecimal digits. */
@@ -151,7 +151,8 @@ export class PeerTransport implements Network {
       lost: (address) => {
         if (!this.#isClosing) options.lost?.(address)
       },
-      foundOtherCluster: (address) => options.foundOtherCluster?.(address),
+      foundOtherCluster: (address, priority) => options.foundOtherCluster?.(address, priority),
+      givesWayTo: (member) => options.givesWayTo?.(member) ?? false,
       foundOtherVersion: (address, versions) => options.foundOtherVersion?.(address, versions),
       warn,
     }
@@ -186,6 +187,11 @@ export class PeerTransport implements Network {
    */
   send(address: string, bytes: Uint8Array, priority: Priority): boolean {
     return this.#linkTo(address, priority)?.send(bytes) ?? false
+  }
+
+  /** Opens the probe connection to an address, without a message. */
+  probe(address: string): void {
+    this.#linkTo(address, 'probe')?.probe()
   }
 
   /** Returns the bytes that wait on the bulk connection to an address. */

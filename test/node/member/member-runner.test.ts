@@ -630,6 +630,7 @@ test('A member logs once that another node has a different topology of the same 
     lost: () => {},
     versions: { oldest: 1, newest: 1 },
     foundOtherCluster: () => {},
+    givesWayTo: () => false,
     foundOtherVersion: () => {},
     logger: testLog(),
   })

@@ -9,6 +9,7 @@ import { type TestContext, test } from 'node:test'
 import { connect as connectSecurely, createServer } from 'node:tls'
 import { supportedVersions } from '../../../src/cluster/cluster-version.ts'
 import { type CertificateFiles, ConnectionLimits, PeerLimits } from '../../../src/config.ts'
+import type { Priority } from '../../../src/env.ts'
 import { encodeFrame, FrameType } from '../../../src/node/transport/frame.ts'
 import { helloCodec, welcomeCodec } from '../../../src/node/transport/handshake.ts'
 import { whyNotForNode } from '../../../src/node/transport/peer-certificates.ts'
@@ -17,7 +18,7 @@ import { SimClock } from '../../sim/sim-clock.ts'
 import { createCertificate } from '../../support/certificates.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { until } from '../../support/wait.ts'
-import { Authority, writeCertificates } from './certificates.ts'
+import { Authority, type Issued, writeCertificates } from './certificates.ts'
 import { clusterId, idOf, listening, openPeer, type PeerFixture, textOf } from './peer-fixture.ts'
 
 const cluster = new Authority('cluster')
@@ -34,6 +35,7 @@ async function impersonate(
   t: TestContext,
   { certificate, key, authority }: CertificateFiles,
   nodeId: string,
+  priority: Priority = 'bulk',
 ): Promise<{ readonly address: string; dial(port: number): void; heard(): number }> {
   const [cert, secret, ca] = [certificate, key, authority].map((path) => readFileSync(path)) as [Buffer, Buffer, Buffer]
   const options = { cert, key: secret, ca, requestCert: true }
@@ -52,7 +54,7 @@ async function impersonate(
     })
   })
   const address = await listening(t, server)
-  const hello = { versions: supportedVersions, priority: 'bulk', clusterId, nodeId, address } as const
+  const hello = { versions: supportedVersions, priority, clusterId, nodeId, address } as const
   const dial = (port: number): void => {
     const socket = connectSecurely({ ...options, port, checkServerIdentity: () => undefined }, () => {
       socket.write(encodeFrame(0, FrameType.hello, helloCodec.encode(hello)))
@@ -197,6 +199,29 @@ test('PeerTransport: another service with a certificate of the same authority is
   const { certificate, key } = namesake.issue([], serviceUri)
   const chained = { certificate: certificate + namesake.certificate, key }
   await assertRefused(t, a, writeCertificates(join(directory, 'namesake'), chained, [cluster]), 'certificate')
+})
+
+test('PeerTransport: a node gives way only to a member of another cluster that has the certificate of a node', async (t) => {
+  const directory = temporaryDirectory(t)
+  const filesOf = (name: string, issued: Issued): CertificateFiles =>
+    writeCertificates(join(directory, name), issued, [cluster])
+  const givesWayTo = t.mock.fn(() => true)
+  const { transport } = await open(t, 1, {
+    certificates: filesOf('a', cluster.issue()),
+    clusterId: idOf(9),
+    givesWayTo,
+  })
+  const probe = async (name: string, issued: Issued, problem: 'cluster' | 'closing'): Promise<void> => {
+    const before = transport.counters.problems('in', problem)
+    const other = await impersonate(t, filesOf(name, issued), idOf(3), 'probe')
+    other.dial(transport.port)
+    await until('it is turned away', () => transport.counters.problems('in', problem) > before)
+  }
+  await probe('service', cluster.issue([], serviceUri), 'cluster')
+  await probe('another node', cluster.issue([idOf(4)]), 'cluster')
+  assert.equal(givesWayTo.mock.callCount(), 0)
+  await probe('member', cluster.issue(), 'closing')
+  assert.equal(givesWayTo.mock.callCount(), 1)
 })
 
 test('PeerTransport: a certificate needs no URI if `sunwise cert` has made its authority', async (t) => {

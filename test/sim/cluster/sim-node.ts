@@ -335,10 +335,16 @@ export class SimNode extends SimMachine {
     const own = { clusterId: this.nodeId, clusterKey: new TextEncoder().encode(this.nodeId) }
     const record = simRecordOf(catalog, host === undefined ? { clusterId: presetClusterId, clusterKey } : own)
     if (host !== undefined) {
-      const { wanted, findDuplicateAt, failed, address, versionWith, setCluster } = host
-      return { wanted, record, network: () => ({ address, versionWith, setCluster, send }), findDuplicateAt, failed }
+      const { wanted, findDuplicateAt, failed, address, versionWith, setCluster, probe } = host
+      return {
+        wanted,
+        record,
+        network: () => ({ address, versionWith, setCluster, probe, send }),
+        findDuplicateAt,
+        failed,
+      }
     }
-    const network = { address: this.name, versionWith: () => undefined, setCluster: () => {}, send }
+    const network = { address: this.name, versionWith: () => undefined, setCluster: () => {}, probe: () => {}, send }
     return {
       wanted: { join: [], zone: '' },
       record: { ...record, wasMember: () => true },

@@ -48,6 +48,9 @@ const followedElsewhere = [
   // test/process/security/tls.test.ts
   /`sunwise cluster init --data-dir/,
   /'Add an admin: sunwise user add/,
+  // test/process/cluster/first-node.test.ts
+  /before the next start: sunwise cluster keep/,
+  /join it, without "sunwise cluster init"/,
   // test/process/operations/upgrade.test.ts
   /run: sunwise cluster upgrade/,
   /run "sunwise cluster upgrade" after each/,

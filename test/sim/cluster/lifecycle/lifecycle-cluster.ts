@@ -9,7 +9,7 @@ import type { SunwiseError } from '../../../../src/base/errors.ts'
 import { SeededRandom } from '../../../../src/base/seeded-random.ts'
 import { Router } from '../../../../src/buckets/router.ts'
 import type { MemberIntent } from '../../../../src/cluster/admin-requests.ts'
-import { supportedVersions } from '../../../../src/cluster/cluster-version.ts'
+import { supportedVersions, versionRowKey } from '../../../../src/cluster/cluster-version.ts'
 import { admissionCodec } from '../../../../src/cluster/membership/admission.ts'
 import { Channel } from '../../../../src/cluster/replica/peer-network.ts'
 import type { Topology } from '../../../../src/cluster/topology/topology.ts'
@@ -125,6 +125,16 @@ export class LifecycleNode implements SimHost {
   readonly setCluster = (clusterId: string): void => {
     this.clusterId = clusterId
   }
+  readonly probe = (address: string): void =>
+    void this.#cluster.events.after(0, () => {
+      const [peer, { clusterId }] = [this.#peerAt(address), this]
+      if (!this.sim.isUp || clusterId === undefined || (peer?.clusterId ?? clusterId) === clusterId) return
+      let givesWay = false
+      peer!.sim.actOnLifecycle((lifecycle) => {
+        givesWay = lifecycle.givesWayTo({ clusterId, address: this.address })
+      })
+      if (!givesWay) this.sim.actOnLifecycle((lifecycle) => lifecycle.foundOtherCluster(address, 'probe'))
+    })
   readonly versionWith = (address: string): number | undefined => this.#peerAt(address)?.sim.build.newest
   readonly findDuplicateAt: SimHost['findDuplicateAt'] = (address, done) =>
     done(this.#peerAt(address)?.nodeId === this.nodeId)
@@ -256,6 +266,13 @@ export class LifecycleCluster implements Disposable {
   add(flags: Flags = {}): LifecycleNode {
     const node = new LifecycleNode(this, `n${this.nodes.length}`)
     this.nodes.push(node)
+    if (!flags.join?.length) {
+      // A new store has the newest version.
+      const { newest } = this.build
+      node.sim.catalog.restore(
+        new Map([[versionRowKey, toBytes(JSON.stringify({ active: newest, prepared: newest }))]]),
+      )
+    }
     return node.start(flags)
   }
 
@@ -318,7 +335,7 @@ export class LifecycleCluster implements Disposable {
     if (from === undefined || to === undefined || !to.sim.isUp) return
     // Like the handshake of the transport.
     if (from.clusterId !== undefined && to.clusterId !== undefined && from.clusterId !== to.clusterId)
-      return from.sim.actOnLifecycle((lifecycle) => lifecycle.foundOtherCluster(to.address))
+      return from.sim.actOnLifecycle((lifecycle) => lifecycle.foundOtherCluster(to.address, 'bulk'))
     const type = typeOf(bytes)
     if (type !== undefined && this.drops(to, type)) return
     if (type !== undefined) this.onStep(to, `${to.state}: gets ${type}`)

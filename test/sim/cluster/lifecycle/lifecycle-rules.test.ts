@@ -329,6 +329,66 @@ test('A member stops only if all its --join addresses belong to another cluster 
   node.start({ join })
   cluster.pass(500)
   assert.match(node.failure!.message, /^Cannot join n0, n1: the data directory belongs to cluster/)
+  assert.equal(cluster.nodes[0]!.state, 'serving')
+})
+
+/** Returns three members, of which the first was started without --join. */
+function grownFromOne(cluster: LifecycleCluster): Three {
+  const nodes = [[], ['n0'], ['n0']].map((join, index) => cluster.add({ join, name: `db${index}` })) as Three
+  cluster.settle(nodes)
+  return nodes
+}
+
+const absences: Record<string, (cluster: LifecycleCluster, nodes: Three) => void> = {
+  'was killed': (_, [first]) => first.retire(),
+  'stopped cleanly': (cluster, [first]) => {
+    first.sim.act((member) => member.peers.membership.leave())
+    cluster.pass(100)
+    first.retire()
+  },
+  'was down when the others started': (_, [first, ...others]) => {
+    first.retire()
+    for (const other of others) other.start()
+  },
+  'was evicted': (cluster, [first, second]) => {
+    second.sim.act((member) =>
+      member.change(
+        (before) => nextOf(before, { healAfterMs: 10_000 }),
+        () => {},
+      ),
+    )
+    cluster.settle([...cluster.nodes.slice(), cluster.add({ join: ['n1'] })])
+    first.retire()
+    cluster.until('it is evicted', () => second.topology!.evicted.length > 0)
+  },
+}
+
+for (const [absence, goAway] of Object.entries(absences))
+  test(`A node that founds an empty cluster at the address of a member that ${absence} stops (slow)`, () => {
+    using cluster = new LifecycleCluster(absence)
+    const nodes = grownFromOne(cluster)
+    goAway(cluster, nodes)
+    cluster.allowsOtherClusters = true
+    const empty = cluster.add({ address: 'n0', name: 'db0' })
+    cluster.until('it has stopped', () => empty.state === 'down')
+    assert.match(empty.failure!.message, /founded a new cluster on an empty directory.* --replaces db0\./)
+    assert.deepEqual([nodes[1].failure, nodes[2].failure], [undefined, undefined])
+    cluster.isolate(empty)
+    for (const flags of [{}, { join: ['n1'], replaces: 'db0' }])
+      assert.throws(() => empty.start(flags), { message: /expects a member of cluster/ })
+  })
+
+test('A cluster of several nodes does not stop for a member of a former one, which stops instead (slow)', () => {
+  using cluster = new LifecycleCluster('former')
+  const former = grownFromOne(cluster)
+  for (const node of former) node.retire()
+  cluster.allowsOtherClusters = true
+  const nodes = [cluster.add({ address: 'n0' }), cluster.add({ join: ['n0'] })]
+  cluster.until('both serve', () => nodes.every(({ state }) => state === 'serving'))
+  former[1].start()
+  cluster.pass(3000)
+  assert.match(former[1].failure!.message, /^Cannot join n0: the data directory belongs to cluster/)
+  assert.equal(nodes[0]!.state, 'serving')
 })
 
 test('A node that is removed before it has served does not join again by itself (slow)', () => {

@@ -1,13 +1,21 @@
 /** Stores the lifecycle of a simulated node in its catalog, as src/node/member/lifecycle-record.ts does. */
 import type { Catalog } from '../../../../src/env.ts'
 import type { LifecycleRecord } from '../../../../src/member/lifecycle/lifecycle-options.ts'
+import { toBytes } from '../../../support/bytes.ts'
 
 const keyBytes = 16
 
 /** `own`: the cluster that the node would found. */
 export function simRecordOf(catalog: Catalog, own: ReturnType<LifecycleRecord['cluster']>): LifecycleRecord {
   return {
+    directory: 'data',
     isEmpty: () => true,
+    emptyFounding: () => {
+      const row = catalog.get('foundedEmpty')
+      return row && JSON.parse(new TextDecoder().decode(row))
+    },
+    putEmptyFounding: (founding, done) =>
+      catalog.commit([{ op: 'put', key: 'foundedEmpty', value: toBytes(JSON.stringify(founding)) }], done),
     cluster: () => {
       const joined = catalog.get('joining')
       if (joined === undefined) return own
