@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { cpSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { before, test } from 'node:test'
+import { runInNewContext } from 'node:vm'
 import { build } from 'esbuild'
 import { buildLibrary, libraryEntries } from '../../deploy/build-code.ts'
 import { compatSkip } from '../support/sources.ts'
@@ -55,8 +56,13 @@ test('package.json exports exactly the entries that are built', () => {
   const entries = Object.entries(libraryEntries).map(
     ([name, source]) => [name.replace('sunwise', '.'), `./dist/${basename(source)}`] as const,
   )
+  const conditionsOf = (path: string, file: string) => ({
+    ...(['./client', './next'].includes(path) && { 'edge-light': './dist/next-edge.js' }),
+    require: `${file}.cjs`,
+    default: `${file}.js`,
+  })
   assert.deepEqual(exports, {
-    ...Object.fromEntries(entries.map(([path, file]) => [path, { require: `${file}.cjs`, default: `${file}.js` }])),
+    ...Object.fromEntries(entries.map(([path, file]) => [path, conditionsOf(path, file)])),
     './package.json': './package.json',
   })
   const subpaths = entries.slice(1).map(([path, file]) => [path.slice(2), [`${file}.d.ts`]])
@@ -83,6 +89,29 @@ for (const format of ['esm', 'cjs'] as const) {
     assert.match(await outputOf(await bundleOf(opens, format), format), advice)
   })
 }
+
+test('The cache handlers of Next.js load in its Edge runtime, which has nothing of Node (slow)', async () => {
+  const contents = `export * as client from 'sunwise/client'\nexport * as next from 'sunwise/next'`
+  const { outputFiles } = await build({
+    stdin: { contents, resolveDir: app },
+    bundle: true,
+    conditions: ['edge-light'],
+    globalName: 'edge',
+    write: false,
+    logLevel: 'silent',
+  })
+  const { client, next } = runInNewContext(`${outputFiles[0]!.text}; edge`)
+  const real = [await import('../../src/client/connect.ts'), await import('../../src/client/adapters/next.ts')] as const
+  for (const name of real.flatMap(Object.keys)) assert.ok(name in client && name in next, name)
+  const store = await client.connect({ endpoints: ['http://127.0.0.1:9'] })
+  const [pages, components] = [new (next.incrementalCacheHandler(store))({}), next.componentCacheHandler(store)]
+  await pages.set('key', {}, {})
+  await components.set('key', Promise.reject(new Error('The render failed')))
+  assert.deepEqual([await pages.get('key', {}), await components.get('key', [])], [null, undefined])
+  const carts = store.bucket('carts')
+  assert.throws(() => carts.get('key'), { code: 'BAD_CONFIG', message: /Edge runtime/ })
+  await store.close()
+})
 
 // webpack and Turbopack keep the path of the installed package, so their bundles get past that check.
 test('Bundlers see neither the packages that need their own files, nor a `require` to rewrite (slow)', async () => {
