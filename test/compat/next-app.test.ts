@@ -1,10 +1,12 @@
-/** Builds two releases of the application in next-app/, and runs servers of them that share one store. */
+/** Builds each application in next-app/ twice, with the built package, and runs servers that share one store. */
 import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
-import { rmSync, writeFileSync } from 'node:fs'
+import { cpSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { buildLibrary } from '../../deploy/build-code.ts'
+import { open } from '../../src/index.ts'
 import { openStores } from '../client/adapters/stores.ts'
 import { compatSkip as skip } from '../support/sources.ts'
 import { temporaryPath } from '../support/temporary-directory.ts'
@@ -12,18 +14,46 @@ import { TestProcess } from '../support/test-process.ts'
 import { until } from '../support/wait.ts'
 import { Browser, serve } from './browser.ts'
 
-const cwd = join(import.meta.dirname, 'next-app')
+const app = join(import.meta.dirname, 'next-app')
 const next = [process.execPath, join(import.meta.dirname, 'node_modules', 'next', 'dist', 'bin', 'next')]
 
 async function drawn(browser: Browser, path: string): Promise<string> {
-  const { status, text } = await browser.request(path)
-  assert.equal(status, 200, text)
+  const { status, text, headers } = await browser.request(path)
+  assert.deepEqual([status, headers.get('x-middleware')], [200, 'passed'], text)
   return /[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}/.exec(text)![0]
+}
+
+/** Installs the package, because only its exports lead the Edge runtime to another file. */
+async function installed(held: AsyncDisposableStack, cwd: string, env: Record<string, string>) {
+  const target = join(app, 'node_modules', 'sunwise')
+  const clean = () => rmSync(join(cwd, '.next'), { recursive: true, force: true })
+  held.defer(() => rmSync(join(app, 'node_modules'), { recursive: true, force: true }))
+  held.defer(clean)
+  await buildLibrary(join(target, 'dist'))
+  cpSync(join(import.meta.dirname, '..', '..', 'package.json'), join(target, 'package.json'))
+  const run = (more: object, ...command: string[]): TestProcess => {
+    const options = { cwd, env: { NEXT_TELEMETRY_DISABLED: '1', STORE_TIMEOUT_MS: '60000', ...env, ...more } }
+    return held.use(new TestProcess([...next, ...command], options))
+  }
+  const servers: TestProcess[] = []
+  return {
+    servers,
+    clean,
+    async build(more = {}): Promise<void> {
+      const built = await run(more, 'build').end(400_000)
+      assert.equal(built.code, 0, built.stdout + built.stderr)
+    },
+    async start(more = {}): Promise<Browser> {
+      const server = run(more, 'start', '-H', '127.0.0.1', '-p', '0')
+      servers.push(server)
+      await until('Next.js is ready', () => /Ready/.test(server.stdout), server.waiting())
+      return new Browser(/http:\/\/127\.0\.0\.1:\d+/.exec(server.stdout)![0])
+    },
+  }
 }
 
 test('Next.js: two servers share pages, cached functions and revalidations (nightly)', { skip }, async (t) => {
   await using held = new AsyncDisposableStack()
-  held.defer(() => rmSync(join(cwd, '.next'), { recursive: true, force: true }))
   const { embedded } = held.use(await openStores())
   const source = { status: 200, requests: 0 }
   const sourceServer = createServer((_request, response) => {
@@ -31,24 +61,14 @@ test('Next.js: two servers share pages, cached functions and revalidations (nigh
     response.writeHead(source.status).end(randomUUID())
   })
   const [file, fileText] = [temporaryPath(), randomUUID()]
-  const env = { STORE_URL: embedded.url, SOURCE_URL: await serve(t, sourceServer), BUILD_FILE: file }
-  const run = (release: string, ...command: string[]): TestProcess => {
-    const options = { cwd, env: { ...env, RELEASE: release, NEXT_TELEMETRY_DISABLED: '1' } }
-    return held.use(new TestProcess([...next, ...command], options))
-  }
+  const env = { STORE_URL: embedded.url!, SOURCE_URL: await serve(t, sourceServer), BUILD_FILE: file }
+  const { servers, ...application } = await installed(held, app, env)
   async function build(release: string): Promise<void> {
     writeFileSync(file, fileText)
-    const built = await run(release, 'build').end(400_000)
-    assert.equal(built.code, 0, built.stdout + built.stderr)
+    await application.build({ RELEASE: release })
     rmSync(file)
   }
-  const servers: TestProcess[] = []
-  async function start(release: string): Promise<Browser> {
-    const server = run(release, 'start', '-H', '127.0.0.1', '-p', '0')
-    servers.push(server)
-    await until('Next.js is ready', () => /Ready/.test(server.stdout), server.waiting())
-    return new Browser(/http:\/\/127\.0\.0\.1:\d+/.exec(server.stdout)![0])
-  }
+  const start = (release: string) => application.start({ RELEASE: release })
 
   await build('one')
   const [here, there] = await Promise.all([start('one'), start('one')])
@@ -121,5 +141,66 @@ test('Next.js: two servers share pages, cached functions and revalidations (nigh
       assert.ok(scripts.length > 0)
       for (const path of scripts) assert.equal((await browser.request(path)).status, 200, path)
     }
+  })
+})
+
+test('Next.js: two builds, a middleware, an Edge route and a stopped store (nightly)', { skip }, async (t) => {
+  await using held = new AsyncDisposableStack()
+  const options = { dir: temporaryPath(), shards: 1, memoryBytes: 96 * 2 ** 20 }
+  let store = await open({ ...options, http: '127.0.0.1:0' })
+  held.defer(() => store.close())
+  const source = { content: randomUUID(), paths: [] as string[] }
+  const sourceServer = createServer((request, response) => {
+    source.paths.push(request.url!)
+    response.end(source.content)
+  })
+  const env = { STORE_URL: store.url!, SOURCE_URL: await serve(t, sourceServer) }
+  const { build, clean, start, servers } = await installed(held, join(app, 'classic'), env)
+  const post = async (browser: Browser, path: string) => assert.equal((await browser.request(path, 'POST')).status, 200)
+  const untilDrawn = (browser: Browser, path: string, holds = (value: string) => value === source.content) =>
+    until(`${path} is up to date`, async () => holds(await drawn(browser, path)), {
+      explain: () => servers.map(({ stderr }) => stderr).join(''),
+    })
+
+  await build()
+  const first = source.content
+  source.content = randomUUID()
+  clean()
+  await build()
+  // This server has the default time limit, because it is the one that meets the stopped store.
+  const [here, there] = [await start({ STORE_TIMEOUT_MS: '' }), await start()]
+
+  await t.test('each build repeats a plain fetch once, and keeps the data that is to be cached', async () => {
+    assert.deepEqual(source.paths.toSorted(), ['/plain', '/plain', '/tagged'])
+    const shown = await Promise.all(['/plain', '/twin', '/tagged'].map((path) => drawn(there, path)))
+    assert.deepEqual(shown, [source.content, source.content, first])
+  })
+
+  await t.test('an Edge route shares its fetched data and its revalidations', async () => {
+    const old = await drawn(there, '/edge')
+    const entries = () => Array.fromAsync(store.list({ prefix: 'next:entry:data ' }))
+    await until('its data is stored', async () => (await entries()).length === 2)
+    source.content = randomUUID()
+    assert.equal(await drawn(there, '/edge'), old)
+    for (const tag of ['edge', 'tagged']) {
+      await post(there, `/edge?tag=${tag}`)
+      await untilDrawn(here, `/${tag}`)
+    }
+  })
+
+  await t.test('revalidations apply while the store is stopped, and reach the other server later', async (t) => {
+    const props = await drawn(there, '/props')
+    await store.close()
+    source.content = randomUUID()
+    const warnings = () => servers[0]!.stderr.match(/could not read/g)?.length ?? 0
+    const [warningsBefore, startMs] = [warnings(), performance.now()]
+    for (const path of ['/plain', '/twin', '/tagged', '/props', '/edge']) await drawn(here, path)
+    t.diagnostic(`Five pages took ${Math.round(performance.now() - startMs)} ms`)
+    assert.ok(warnings() <= warningsBefore + 1, servers[0]!.stderr)
+    for (const path of ['/revalidate?tag=tagged', '/revalidate?path=/plain', '/api/props']) await post(here, path)
+    for (const path of ['/tagged', '/plain']) await untilDrawn(here, path)
+    store = await open({ ...options, http: new URL(env.STORE_URL).host })
+    for (const path of ['/tagged', '/plain']) await untilDrawn(there, path)
+    await untilDrawn(there, '/props', (value) => value !== props)
   })
 })

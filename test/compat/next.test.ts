@@ -73,7 +73,7 @@ test("Next.js: the handler of 'use cache' (nightly)", { skip }, (t) =>
       const expiryOf = async (prefix: string) => (await Array.fromAsync(store.list({ prefix })))[0]!.expiresAtMs!
       assert.ok((await expiryOf('next:tag:')) > (await expiryOf('next:entry:')))
     },
-    'a failure of the store is a miss with a warning, but fails a revalidation': async (store, t) => {
+    'a missing bucket is a miss with a warning, but fails a revalidation': async (store, t) => {
       const warnings = t.mock.method(console, 'warn', () => {})
       const handler = componentCacheHandler(store, { bucket: 'absent' })
       await handler.set('a', entryOf('result'))

@@ -10,11 +10,19 @@ import { join, resolve } from 'node:path'
 import { SunwiseError } from '../../base/errors.ts'
 
 /** What Next.js passes to the constructor of a handler. */
-export type ServerContext = { readonly serverDistDir?: string; readonly fs?: unknown }
+export type ServerContext = {
+  readonly serverDistDir?: string
+  readonly fs?: unknown
+  readonly _requestHeaders?: Readonly<Record<string, unknown>>
+}
 
 /** A page, a route or the result of a `fetch`. `value` is null for a page that was not found. */
 export type Cached = {
-  readonly value: { readonly kind?: string; readonly headers?: Record<string, unknown> } | null
+  readonly value: {
+    readonly kind?: string
+    readonly revalidate?: number
+    readonly headers?: Record<string, unknown>
+  } | null
   readonly cacheControl?: unknown
 }
 
@@ -57,6 +65,7 @@ export class NextBuild {
   readonly #directory: string
   readonly #modules: NextModules | undefined
   #id: string | undefined
+  #runId: string | undefined
 
   /** @throws BAD_CONFIG if the version of Next.js is not supported */
   constructor(serverDistDir: string) {
@@ -76,9 +85,18 @@ export class NextBuild {
     return this.#id
   }
 
+  /**
+   * Differs between two runs of `next build`, even for one release, and is the same in all workers of
+   * a run. Unlike BUILD_ID, this file is written before any code of the application runs.
+   */
+  get runId(): string {
+    this.#runId ??= String(this.#modifiedAtMs('required-server-files.json') ?? this.id)
+    return this.#runId
+  }
+
   /** Returns when the build began to render pages, or when it was copied. `next dev` has no build. */
   builtAtMs(): number | undefined {
-    return statSync(join(this.#directory, 'BUILD_ID'), { throwIfNoEntry: false })?.mtimeMs
+    return this.#modifiedAtMs('BUILD_ID')
   }
 
   /** Returns the page that the build has rendered, or null. */
@@ -109,6 +127,10 @@ export class NextBuild {
   #staticFiles(): string[] {
     const path = join(this.#directory, 'static')
     return existsSync(path) ? readdirSync(path, { recursive: true, encoding: 'utf8' }).sort() : []
+  }
+
+  #modifiedAtMs(name: string): number | undefined {
+    return statSync(join(this.#directory, name), { throwIfNoEntry: false })?.mtimeMs
   }
 
   #read(name: string): string | undefined {

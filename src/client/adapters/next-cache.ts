@@ -2,13 +2,14 @@
  * The entries and the tags of the Next.js handlers.
  *
  * A revalidation deletes nothing. It stores its time under the tag, and each read compares the
- * entry's time with that of its tags.
+ * entry's time with that of its tags. Until it is stored, it applies to all entries of the tag that
+ * this server reads.
  */
-import { AsyncLocalStorage } from 'node:async_hooks'
 import { deserialize, serialize } from 'node:v8'
 import type { Store } from '../api/store.ts'
 import { type AdapterOptions, clampTtl, type KeySpace, keySpaceOf } from './key-space.ts'
 import { LargeValues } from './large-values.ts'
+import { Outages } from './next-outages.ts'
 
 const dayMs = 86_400_000
 /** Maximum time to live of an entry. Next.js never deletes entries, not even those of old builds. */
@@ -50,17 +51,14 @@ function merge(all: readonly Revalidation[]): Revalidation {
 }
 
 export class TaggedCache {
+  readonly outages: Outages
   readonly #keys: KeySpace
   readonly #entries: LargeValues
-  /**
-   * Runs calls to the store outside of the render's context. The store may read the time or a
-   * random number, and Next.js aborts a prerender that does so.
-   */
-  readonly #outsideRender = AsyncLocalStorage.snapshot()
 
   constructor(store: Store, options: AdapterOptions) {
     this.#keys = keySpaceOf(store, options, { bucket: 'default', prefix: 'next:' })
     this.#entries = new LargeValues(this.#keys)
+    this.outages = new Outages(() => this.#keys.bucket.get(this.#keys.storedKey('probe'), this.#keys.limits))
   }
 
   /**
@@ -68,6 +66,7 @@ export class TaggedCache {
    * when one of its tags or of `moreTags` has expired it.
    */
   async get<Content>(key: string, moreTags: readonly string[]): Promise<CheckedEntry<Content> | undefined | null> {
+    if (this.outages.pending(`entry:${key}`)) return null
     const bytes = await this.#entries.get(`entry:${key}`)
     return bytes && (await this.check(deserialize(bytes) as Stored<Content>, moreTags))
   }
@@ -77,10 +76,15 @@ export class TaggedCache {
     const { bucket, limits } = this.#keys
     const tags = [...new Set([...stored.tags, ...moreTags])]
     const keys = tags.map((tag) => this.#keys.storedKey(`tag:${tag}`))
+    // A revalidation may be stored during the read, and would then be in neither.
+    const deadlines = tags.map((tag) => this.pendingDeadlineOf(tag))
     const staleTags: string[] = []
     for (const [index, entry] of (await bucket.getMany(keys, limits)).entries()) {
-      if (entry === undefined) continue
-      const { expiredAtMs, staleAtMs } = merge(entry.values.map((value) => value.json<Revalidation>()))
+      const all = entry?.values.map((value) => value.json<Revalidation>()) ?? []
+      const deadlineMs = deadlines[index]
+      if (deadlineMs !== undefined) all.push({ staleAtMs: Number.MAX_VALUE, deadlineMs, expiredAtMs: 0 })
+      if (all.length === 0) continue
+      const { expiredAtMs, staleAtMs } = merge(all)
       if (stored.createdAtMs <= expiredAtMs) return null
       if (stored.createdAtMs <= staleAtMs) staleTags.push(tags[index]!)
     }
@@ -91,15 +95,32 @@ export class TaggedCache {
     await this.#entries.set(`entry:${key}`, serialize(stored), clampTtl(Math.min(expireSeconds * 1000, entryMsMax)))
   }
 
-  /** Rejects if the store fails, because other servers would go on serving the old entries. */
+  /** Deletes an entry, now or when the store is back. Any parts of it are left to expire. */
+  discard(key: string): Promise<void> {
+    const write = () => this.#keys.bucket.delete(this.#keys.storedKey(`entry:${key}`), this.#keys.limits)
+    return this.outages.persist(`entry:${key}`, { deadlineMs: 0, write })
+  }
+
+  /** Stores a revalidation, now or when the store is back. */
   async revalidate(tags: readonly string[], durations: Durations = { expire: 0 }): Promise<void> {
-    const staleAtMs = nowMs()
-    const deadlineMs = staleAtMs + Math.min((durations.expire ?? Number.POSITIVE_INFINITY) * 1000, tagMs)
-    const added = { staleAtMs, deadlineMs, expiredAtMs: 0 }
+    const latestMs = nowMs() + Math.min((durations.expire ?? Number.POSITIVE_INFINITY) * 1000, tagMs)
+    const persist = (tag: string): Promise<void> => {
+      const deadlineMs = Math.min(latestMs, this.pendingDeadlineOf(tag) ?? latestMs)
+      return this.outages.persist(`tag:${tag}`, { deadlineMs, write: () => this.#storeRevalidation(tag, deadlineMs) })
+    }
+    await Promise.all(tags.map(persist))
+  }
+
+  /** Returns undefined unless this server has a revalidation of the tag that is not stored yet. */
+  pendingDeadlineOf(tag: string): number | undefined {
+    return this.outages.pending(`tag:${tag}`)?.deadlineMs
+  }
+
+  /** Each attempt has a new time, because other servers render from outdated data until one succeeds. */
+  #storeRevalidation(tag: string, deadlineMs: number): Promise<unknown> {
+    const added = { staleAtMs: nowMs(), deadlineMs, expiredAtMs: 0 }
     const add = (earlier: readonly Revalidation[]) => merge([...earlier, added])
-    const { bucket, limits } = this.#keys
-    const options = { ...limits, ttlMs: tagMs }
-    await Promise.all(tags.map((tag) => bucket.resolve(this.#keys.storedKey(`tag:${tag}`), add, options)))
+    return this.#keys.bucket.resolve(this.#keys.storedKey(`tag:${tag}`), add, { ...this.#keys.limits, ttlMs: tagMs })
   }
 
   /**
@@ -114,15 +135,5 @@ export class TaggedCache {
     const options = { ...this.#keys.limits, ttlMs: Number.POSITIVE_INFINITY }
     const entry = await this.#keys.bucket.resolve(this.#keys.storedKey(`build:${id}`), earliest, options)
     return earliest(entry.values.map((value) => value.json<BuildTimes>()))
-  }
-
-  /** Runs calls of this cache for a render, which must not fail with the store. A failure returns undefined. */
-  orWarn<Result>(verb: 'read' | 'write', call: () => Promise<Result>): Promise<Result | undefined> {
-    return this.#outsideRender(() =>
-      call().catch((error: unknown) => {
-        console.warn(`Sunwise could not ${verb} an entry of the Next.js cache: ${String(error)}`)
-        return undefined
-      }),
-    )
   }
 }

@@ -6,7 +6,8 @@
  * export default incrementalCacheHandler(store) // for `cacheHandler`
  * ```
  *
- * If the store fails, a read is a miss and the page is rendered.
+ * If the store fails, a read is a miss and the page is rendered. A revalidation then applies to its
+ * server at once, and is repeated until it is stored.
  *
  * @module sunwise/next
  */
@@ -44,13 +45,14 @@ export function componentCacheHandler(store: Store, options: AdapterOptions = {}
       return
     }
     const { tags, timestamp, expire } = content
-    if (expire > 0) await cache.orWarn('write', () => cache.set(key, { content, tags, createdAtMs: timestamp }, expire))
+    if (expire > 0)
+      await cache.outages.attempt('write', () => cache.set(key, { content, tags, createdAtMs: timestamp }, expire))
   }
 
   return {
     async get(key: string, softTags: readonly string[] = []): Promise<UseCacheEntry | undefined> {
       await writes.get(key)
-      const found = await cache.orWarn('read', () => cache.get<Content>(key, softTags))
+      const found = await cache.outages.attempt('read', () => cache.get<Content>(key, softTags))
       if (!found) return undefined
       const { bytes, ...rest } = found.content
       // With -1, Next.js serves the entry once more and replaces it in the background.
@@ -66,7 +68,7 @@ export function componentCacheHandler(store: Store, options: AdapterOptions = {}
     },
 
     updateTags: (tags: readonly string[], durations?: Durations) => cache.revalidate(tags, durations),
-    /** There is no local copy of the tags. */
+    /** `get` reads the tags from the store. */
     refreshTags: async (): Promise<void> => {},
     /** Infinity tells Next.js that `get` checks the soft tags. */
     async getExpiration(tags: readonly string[]): Promise<number> {

@@ -169,7 +169,6 @@ test('Every call of an adapter ends by its time limit if the store hangs (slow)'
     driver.clear(),
     ...(['get', 'increment', 'decrement', 'resetKey', 'resetAll'] as const).map((method) => limits[method]('k')),
     fastifyCountOf(store, options)('k'),
-    next.revalidateTag('tag'),
     acquireLock(store, 'k', options),
     tryLock(store, 'k', options),
   ]
@@ -184,6 +183,11 @@ test('Every call of an adapter ends by its time limit if the store hangs (slow)'
     failing.push(call('get', 'k'), call('set', 'k', {}), call('touch', 'k', {}), call('destroy', 'k'), call('all'))
   }
   const isTimeout = (error: Error) => ((error.cause ?? error) as { code?: string }).code === 'TIMEOUT'
-  const ended = [...failing.map((call) => assert.rejects(call, isTimeout)), next.get('k', {}), next.set('k', {}, {})]
+  const ended = [
+    ...failing.map((call) => assert.rejects(call, isTimeout)),
+    next.get('k', {}),
+    next.set('k', {}, {}),
+    next.revalidateTag('tag'),
+  ]
   await within('all calls have ended', Promise.all(ended))
 })

@@ -4,10 +4,12 @@ import { randomBytes } from 'node:crypto'
 import { mkdirSync, utimesSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { dirname, join } from 'node:path'
-import { test } from 'node:test'
+import { type TestContext, test } from 'node:test'
+import { SunwiseError } from '../../../src/base/errors.ts'
 import { componentCacheHandler, incrementalCacheHandler } from '../../../src/client/adapters/next.ts'
 import type { Store } from '../../../src/client/api/store.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
+import { until } from '../../support/wait.ts'
 import { intercepted, runChecks } from './stores.ts'
 
 const dayMs = 86_400_000
@@ -18,6 +20,7 @@ const pageOf = (html: string, tags = '_N_T_/,posts') => ({
   headers: { 'x-next-cache-tags': tags },
 })
 const ofPage = { kind: 'APP_PAGE' }
+const ofFetch = { kind: 'FETCH', tags: ['posts'] }
 
 type Release = { readonly files?: Record<string, string>; readonly pages?: object; readonly builtAtMs?: number }
 
@@ -26,6 +29,7 @@ function serverOf(store: Store, { files, pages = {}, builtAtMs = Date.now() - 60
   const root = temporaryDirectory()
   for (const [name, text] of Object.entries({
     '.next/BUILD_ID': 'constant',
+    '.next/required-server-files.json': '{}',
     'node_modules/next/package.json': '{ "version": "16.5.0" }',
     [`${cacheFolder}/tags-manifest.external.js`]: 'exports.tagsManifest = new Map()',
     [`${cacheFolder}/file-system-cache.js`]: `const pages = ${JSON.stringify(pages)}
@@ -35,9 +39,11 @@ function serverOf(store: Store, { files, pages = {}, builtAtMs = Date.now() - 60
     mkdirSync(dirname(join(root, name)), { recursive: true })
     writeFileSync(join(root, name), text)
   }
-  utimesSync(join(root, '.next/BUILD_ID'), builtAtMs / 1000, builtAtMs / 1000)
+  for (const name of ['BUILD_ID', 'required-server-files.json'])
+    utimesSync(join(root, '.next', name), builtAtMs / 1000, builtAtMs / 1000)
   const context = { serverDistDir: join(root, '.next', 'server'), fs: {} }
-  const handler = new (incrementalCacheHandler(store))(context)
+  const Handler = incrementalCacheHandler(store)
+  const handler = new Handler(context)
   const { tagsManifest } = createRequire(import.meta.url)(join(root, cacheFolder, 'tags-manifest.external.js'))
   /** Returns what Next.js makes of a page. */
   async function show(key: string): Promise<string> {
@@ -47,7 +53,8 @@ function serverOf(store: Store, { files, pages = {}, builtAtMs = Date.now() - 60
     const isStale = tags.some((tag) => tagsManifest.get(tag)?.stale > found.lastModified)
     return isStale ? `stale ${found.value.html}` : found.value.html
   }
-  return Object.assign(handler, { show })
+  const onDemandContext = { ...context, _requestHeaders: { 'x-prerender-revalidate': 'secret' } }
+  return Object.assign(handler, { show, onDemand: new Handler(onDemandContext) })
 }
 
 const keysOf = (store: Store, prefix: string) =>
@@ -88,6 +95,18 @@ test('Next.js: pages of releases, of builds, and stale and large ones (slow)', (
       await server.revalidateTag('posts', { expire: 600 })
       assert.notEqual(await server.get('url', { kind: 'FETCH', tags: ['posts'] }), null)
       assert.equal(await server.get('url', { kind: 'FETCH', tags: [] }), null)
+    },
+    'a plain fetch belongs to one run of the build, even if the next has the same id': async (store, t) => {
+      const [first, worker, second] = [1e12, 1e12, 1e12 + 1].map((builtAtMs) => serverOf(store, { builtAtMs }))
+      await first!.set('plain', { kind: 'FETCH' }, { fetchCache: true, isImplicitBuildTimeCache: true })
+      await first!.set('cached', { kind: 'FETCH', revalidate: 60 }, { fetchCache: true })
+      const has = async (server: typeof first, key: string, revalidate: number) =>
+        (await server!.get(key, { ...ofFetch, revalidate })) !== null
+      const forever = 0xffff_fffe
+      assert.deepEqual([await has(worker, 'plain', forever), await has(second, 'plain', forever)], [true, false])
+      assert.equal(await has(second, 'cached', forever), true)
+      t.mock.property(process, 'env', { ...process.env, NEXT_PHASE: 'phase-production-build' })
+      assert.deepEqual([await has(second, 'cached', 60), await has(second, 'cached', forever)], [true, false])
     },
     'an outdated page of the build does not return with a later copy, or when its entry expires': async (store) => {
       const pages = { '/': pageOf('built'), '/old': { kind: 'PAGES', html: 'built' } }
@@ -151,6 +170,105 @@ test('Next.js: pages of releases, of builds, and stale and large ones (slow)', (
       assert.equal(await serverOf(slow).show('/'), 'second')
     },
   }))
+
+/** Returns a store that can be stopped. The handlers' timers run only when a wait of `until` advances them. */
+function stoppable(store: Store, t: TestContext) {
+  t.mock.method(console, 'warn', () => {})
+  t.mock.timers.enable({ apis: ['setTimeout'] })
+  const outage = {
+    fails: (_method: string): boolean => false,
+    error: new SunwiseError('TIMEOUT', 'The store is stopped'),
+    failures: 0,
+    store: intercepted(store, (method, call): Promise<unknown> => {
+      if (!outage.fails(method)) return call()
+      outage.failures++
+      return Promise.reject(outage.error)
+    }),
+    until: (what: string, holds: () => boolean | Promise<boolean>) =>
+      until(what, () => {
+        t.mock.timers.tick(5_000)
+        return holds()
+      }),
+  }
+  return outage
+}
+
+test('Next.js: while the store is stopped (slow)', (t) =>
+  runChecks(t, {
+    'after a failure no request waits for the store, until it responds again': async (store, t) => {
+      const outage = stoppable(store, t)
+      const [server, components] = [serverOf(outage.store), componentCacheHandler(outage.store)]
+      await server.set('/', pageOf('stored'), {})
+      outage.fails = () => true
+      for (const _request of [1, 2, 3]) {
+        assert.deepEqual([await server.show('/'), await components.get('key')], ['miss', undefined])
+        await server.set('/', pageOf('dropped'), {})
+        await Promise.all([server.revalidateTag('other'), components.updateTags(['other'])])
+      }
+      assert.equal(outage.failures, 2)
+      await outage.until('the store is tried again', () => outage.failures > 5)
+      outage.fails = () => false
+      await outage.until('the store is used again', async () => (await server.show('/')) === 'stored')
+    },
+    'a revalidation applies at once, and reaches the other servers later': async (store, t) => {
+      const outage = stoppable(store, t)
+      const release = { pages: { '/a': pageOf('built', '_N_T_/a'), '/b': pageOf('built', '_N_T_/b') } }
+      const [here, there] = [serverOf(outage.store, release), serverOf(store, release)]
+      await here.revalidateTag('_N_T_/b')
+      outage.fails = () => true
+      assert.deepEqual([await here.show('/a'), await here.show('/b')], ['built', 'miss'])
+      await here.revalidateTag('_N_T_/a')
+      await componentCacheHandler(outage.store).updateTags(['posts'], { expire: 600 })
+      assert.equal(await here.show('/a'), 'miss')
+      // The other server knows nothing yet, so it may render this from outdated data.
+      await there.set('/', pageOf('outdated'), {})
+      await outage.until('the store is tried again', () => outage.failures > 5)
+      outage.fails = () => false
+      const shown = async () => `${await there.show('/a')}, ${await there.show('/')}`
+      await outage.until('both are stored', async () => (await shown()) === 'miss, stale outdated')
+    },
+    'a revalidation applies while the store serves only reads, and the earliest deadline wins': async (store, t) => {
+      for (const code of ['DISK_FULL', 'STORE_FULL'] as const) {
+        await t.test(code, async (t) => {
+          const outage = stoppable(store, t)
+          const [here, there] = [serverOf(outage.store), serverOf(store)]
+          await here.set('/', pageOf('old', code), {})
+          Object.assign(outage, { fails: (method: string) => method === 'resolve', error: new SunwiseError(code, '') })
+          const shown = []
+          for (const expire of [600, 0, 600]) {
+            const revalidated = here.revalidateTag(code, { expire })
+            await (outage.error.retryable ? revalidated : assert.rejects(revalidated, { code }))
+            shown.push(await here.show('/'))
+          }
+          assert.deepEqual(shown, ['stale old', 'miss', 'miss'])
+          outage.fails = () => false
+          await outage.until('it is stored', async () => (await there.show('/')) === 'miss')
+        })
+      }
+    },
+    'a revalidation of the Pages Router, which is a render, is not lost either': async (store, t) => {
+      const outage = stoppable(store, t)
+      const pageWith = (html: string) => ({ kind: 'PAGES', html })
+      const release = { pages: { '/built': pageWith('old') } }
+      const [here, there] = [serverOf(outage.store, release), serverOf(store, release)]
+      await here.set('/stored', pageWith('old'), {})
+      outage.fails = () => true
+      for (const key of ['/built', '/stored']) await here.onDemand.set(key, pageWith('new'), {})
+      outage.fails = () => false
+      const shown = async () => `${await there.show('/built')}, ${await there.show('/stored')}`
+      await outage.until('the old pages are gone', async () => (await shown()) === 'miss, miss')
+    },
+  }))
+
+test('Next.js: the revalidations that wait for the store have a bound (slow)', async (t) => {
+  const outage = stoppable({ bucket: () => ({}) } as unknown as Store, t)
+  outage.fails = () => true
+  const handler = componentCacheHandler(outage.store)
+  await handler.get('key')
+  await handler.updateTags(Array.from({ length: 100_000 }, (_, index) => `${index}`))
+  await handler.updateTags(['0'])
+  await assert.rejects(handler.updateTags(['one more']), { code: 'OVERLOADED' })
+})
 
 test('Next.js: an unsupported version gets an error that names it', async () => {
   const store = { bucket: () => ({}) } as unknown as Store

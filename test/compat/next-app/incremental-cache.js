@@ -1,4 +1,4 @@
-import { incrementalCacheHandler } from '../../../src/client/adapters/next.ts'
-import { connect } from '../../../src/client/connect.ts'
+import { incrementalCacheHandler } from 'sunwise/next'
+import { newClient } from './store.js'
 
-export default incrementalCacheHandler(connect({ endpoints: [process.env.STORE_URL], timeoutMs: 60_000 }))
+export default incrementalCacheHandler(newClient())

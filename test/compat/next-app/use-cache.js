@@ -1,4 +1,4 @@
-import { componentCacheHandler } from '../../../src/client/adapters/next.ts'
-import { connect } from '../../../src/client/connect.ts'
+import { componentCacheHandler } from 'sunwise/next'
+import { newClient } from './store.js'
 
-export default componentCacheHandler(connect({ endpoints: [process.env.STORE_URL], timeoutMs: 60_000 }))
+export default componentCacheHandler(newClient())
