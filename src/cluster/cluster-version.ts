@@ -44,6 +44,8 @@ export const firstVersionWith = {
   tallies: 2,
   /** A node records that it founded a cluster without data, and members probe the addresses of all absent ones. */
   emptyFounding: 3,
+  /** The absence of a key has an ETag, which Redis `WATCH` uses. */
+  watchedAbsences: 3,
 } as const
 
 /** What changes for clients when a version becomes active. */

@@ -266,7 +266,19 @@ export type CheckOperation = {
   readonly options: Pick<WriteRequestOptions, 'ifMatch' | 'ifNoneMatch'>
 }
 
-export type TransactOperation = DataOperation | CheckOperation
+/** A read within a transaction, which may have a condition. */
+export type TransactRead = {
+  readonly op: 'get'
+  /**
+   * Returns no value, but an ETag even if the key is absent (versions/strong/absences.ts). In a
+   * cluster, that needs `firstVersionWith.watchedAbsences`.
+   */
+  readonly watches?: true
+  readonly key: Uint8Array
+  readonly options?: CheckOperation['options'] | undefined
+}
+
+export type TransactOperation = TransactRead | WriteOperation | CheckOperation
 
 /**
  * A request to run a Redis command sequence (model/redis/command-sequence.ts). The commands may use

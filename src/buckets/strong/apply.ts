@@ -39,6 +39,7 @@ import { ContentTypes } from '../../model/versions/content-types.ts'
 import { digest, isSameDigest } from '../../model/versions/digest.ts'
 import { type Content, versionOf } from '../../model/versions/mutation.ts'
 import { laterStamp, type Stamp } from '../../model/versions/stamp.ts'
+import { Absences } from '../../model/versions/strong/absences.ts'
 import { decodeKeyMetadata, emptyKeyMetadata, encodeKeyMetadata } from '../../model/versions/strong/key-metadata.ts'
 import {
   decodeIntent,
@@ -84,6 +85,7 @@ export class StrongApplier implements Applier {
   /** The ETag of the change on the fast path. */
   readonly #etag = { term: 0, sequence: 0 }
   readonly #undoLogs = new UndoLogs()
+  readonly #absences = new Absences()
   readonly #kept = new KeptRecords()
   readonly #inPlace = new InPlaceRequest()
   /** The body of the response to a step with a term, and cursors for the frames in it. */
@@ -174,6 +176,7 @@ export class StrongApplier implements Applier {
     this.#useSequence(sequence + 1)
     if (!this.#stageInPlace(bytes, oldValueBytes)) return 'needsSpace'
     store.useCounter(partition, counter)
+    this.#absences.onWrite(frame.keyHash, etag)
     return this.#respondInPlace()
   }
 
@@ -276,7 +279,13 @@ export class StrongApplier implements Applier {
       return etag
     }
     const bytesMax = Math.min(frame.bytesMax, this.#store.recordBytesMax - spareBytes)
-    const output = step.kind === StepKind.run ? this.#run(step, nextETag, bytesMax) : ofIntent(step, installed)
+    // A step that only watches writes nothing, but no later step may take the same ETag.
+    const absenceETag = (): Ballot => {
+      this.#useSequence(sequence)
+      return nextETag()
+    }
+    const output =
+      step.kind === StepKind.run ? this.#run(step, nextETag, absenceETag, bytesMax) : ofIntent(step, installed)
     return this.#write(step, output, stampOfBallot(term, sequence))
   }
 
@@ -314,7 +323,7 @@ export class StrongApplier implements Applier {
     return undefined
   }
 
-  #run(step: DecodedStep, nextETag: () => Ballot, bytesMax: number): StepOutput {
+  #run(step: DecodedStep, nextETag: () => Ballot, absenceETag: () => Ballot, bytesMax: number): StepOutput {
     const { clock, time } = this.#writer
     const { horizonMs } = this.#store.times.current
     const input = {
@@ -332,6 +341,12 @@ export class StrongApplier implements Applier {
       isUnanimous: (key: Uint8Array) => {
         const agreed = step.unanimous.size === 0 ? undefined : step.unanimous.get(keyText(key))
         return agreed !== undefined && isSameDigest(agreed, digest(step.keys.get(key)!.set, this.#store.actors))
+      },
+      absenceOf: (key: Uint8Array, lastChange: Ballot, watches: boolean) => {
+        const { hash } = step.keys.get(key)!
+        return watches
+          ? this.#absences.watch(hash, step.term, lastChange, absenceETag)
+          : this.#absences.etagOf(hash, step.term, lastChange)
       },
       commandSequence: this.#tryCommandSequence,
       undo: (operand: Uint8Array) => this.#undoLogs.respond(step, operand, clock.monotonicMs()),
@@ -410,6 +425,7 @@ export class StrongApplier implements Applier {
       const size = encodeRecord(u8, i32, at, slot, bucketId, key, 0, key.length, sets[index]!)
       store.useCounter(partition, counter + index)
       store.stage(address, hash, alwaysSync, old)
+      this.#absences.onWrite(hash, writes[index]!.metadata.etag)
       address = addressAfter(address, size)
     }
     return this.#respond(step, output, sets)

@@ -54,8 +54,9 @@ export function readSnapshot(
     // Larger reads may have to wait for memory.
     bytes += storedBytesOf(record)
     if (bytes > BucketLimits.uncountedReadBytesMax) return undefined
+    const condition = operation.options && conditionOf(operation.options)
+    if (condition !== undefined && !matches(condition, etagBallotOf(record, record.hasValue))) return undefined
     if (op === 'check') {
-      if (!matches(conditionOf(operation.options), etagBallotOf(record, record.hasValue))) return undefined
       results.push({ op })
       continue
     }
@@ -78,4 +79,4 @@ export function readSnapshot(
   return { results, receipt: confirmation.receiptFor(ReceiptUse.linearizable, undefined) }
 }
 
-const isRead = ({ op }: TransactOperation): boolean => op === 'get' || op === 'check'
+const isRead = (each: TransactOperation): boolean => each.op === 'check' || (each.op === 'get' && !each.watches)

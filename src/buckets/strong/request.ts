@@ -325,7 +325,7 @@ export class StrongRequests implements BucketRequests {
     const nowMs = clock.epochMs()
     const operations = requested.map((each) => ({
       key: each.key,
-      mutation: mutations.of(bucket, each, undefined, nowMs),
+      mutation: 'watches' in each ? bareMutation('watch') : mutations.of(bucket, each, undefined, nowMs),
     }))
     const writer = writerOf(this.#parts, options, operations, requested)
     this.#take<TransactionResponse>((results, confirmation) => {

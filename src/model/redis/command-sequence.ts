@@ -167,7 +167,7 @@ export function runCommandSequence(
       writer.rawText(`${reply.reason}\r\n${reply.feature ?? ''}`)
     putU32(writer.written, at, writer.length - at - 4)
   }
-  const changes = replies.length === 0 ? new Map() : keyspace.changes
+  const changes = replies.length === 0 ? new Map() : keyspace.strongChanges
   return { changes, output: pooledCopyOf(writer.written), workUnits: keyspace.work.units }
 }
 

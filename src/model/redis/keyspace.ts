@@ -1,7 +1,9 @@
 /** Runs data commands on a copy of their keys, and collects what they change. */
+import { noBytes } from '../../base/bytes.ts'
 import { SeededRandom } from '../../base/seeded-random.ts'
 import { RedisLimits } from '../../config.ts'
 import { hashContentType, setContentType, withoutIndex } from '../versions/collection-format.ts'
+import { DefaultType } from '../versions/content-types.ts'
 import type { Content } from '../versions/mutation.ts'
 import { Collection, type CollectionEdit } from './collection.ts'
 import type { CollectionType } from './collection-json.ts'
@@ -39,6 +41,12 @@ export const replyTooLarge = new Refusal(
 /** Stands for the value of an edited collection until its bytes are needed. */
 const notEncoded = new Uint8Array(0)
 
+/**
+ * The next value of a key that was absent, and that commands have created and deleted again. It has
+ * expired, so the store keeps no value. But it counts as a change, which a client may be watching for.
+ */
+export const vanished: Content = { expiresAtMs: 1e11, contentType: DefaultType.bytes, value: noBytes }
+
 export class Keyspace {
   readonly nowMs: number
   readonly storeTimeOffsetMs: number
@@ -58,6 +66,8 @@ export class Keyspace {
   #pendingEdits: (() => void)[] | undefined
   /** The hashes and sets that commands have used, by key. */
   #collections: Map<string, Collection> | undefined
+  /** The keys that a command has deleted after an earlier one had written them. */
+  #undone: Set<string> | undefined
   #random: SeededRandom | undefined
 
   constructor(options: KeyspaceOptions) {
@@ -73,6 +83,15 @@ export class Keyspace {
   get changes(): ReadonlyMap<string, Content | undefined> {
     for (const key of this.#collections?.keys() ?? noKeys) this.#encode(key)
     return this.#changes ?? noChanges
+  }
+
+  /** Like `changes`, for a strong bucket, where an absent key can have `vanished`. */
+  get strongChanges(): ReadonlyMap<string, Content | undefined> {
+    if (this.#undone === undefined) return this.changes
+    const changes = new Map(this.changes)
+    for (const key of this.#undone)
+      if (changes.get(key) === undefined && this.#options.contentOf(key) === undefined) changes.set(key, vanished)
+    return changes
   }
 
   /**
@@ -103,7 +122,15 @@ export class Keyspace {
     if (this.#pendingEdits !== undefined) for (const apply of this.#pendingEdits) apply()
     if (this.#collections !== undefined) for (const [key, content] of this.#pending) this.#forgetReplaced(key, content)
     if (this.#changes === undefined) this.#changes = this.#pending
-    else for (const [key, content] of this.#pending) this.#changes.set(key, content)
+    else for (const [key, content] of this.#pending) this.#change(this.#changes, key, content)
+  }
+
+  #change(changes: Map<string, Content | undefined>, key: string, content: Content | undefined): void {
+    if (content === undefined && changes.get(key) !== undefined) {
+      this.#undone ??= new Set()
+      this.#undone.add(key)
+    }
+    changes.set(key, content)
   }
 
   /**

@@ -57,7 +57,7 @@ export type Mutation = {
 }
 
 export type Condition = {
-  /** The key must have a live value. With a list, its ETag must be in the list, too. */
+  /** The key must have a live value, or with a list one of these ETags. A watched absence has an ETag too. */
   readonly ifMatch: readonly Ballot[] | '*' | undefined
   /** The key must have no live value. */
   readonly ifNoneMatch: boolean
@@ -120,12 +120,14 @@ const kinds = {
   commandSequence: { code: 7, mayGrow: true, returnsValue: true, next: (current) => current },
   /** Writes to a key of a merging bucket (merging/edit-codec.ts). No step runs it. */
   edit: { code: 8, mayGrow: true, next: () => 'BAD_REQUEST' },
+  /** Returns the key's ETag, even if it has no value (strong/absences.ts). */
+  watch: { code: 9, isRead: true, next: (current) => current },
   /** A request to an undo log of the key's partition (strong/undo-codec.ts). Clients cannot send it. */
   undo: { code: 255, isRead: true, next: (current) => current },
 } as const satisfies Record<string, Kind>
 
 export type MutationKind = keyof typeof kinds
-export type WriteMutationKind = Exclude<MutationKind, 'get' | 'check' | 'commandSequence' | 'undo'>
+export type WriteMutationKind = Exclude<MutationKind, 'get' | 'check' | 'watch' | 'commandSequence' | 'undo'>
 
 /** What each kind of mutation does. */
 export const MutationKinds: Readonly<Record<MutationKind, Kind>> = kinds

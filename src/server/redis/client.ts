@@ -124,7 +124,7 @@ export type QueuedTransaction = {
   readonly reset: () => void
 }
 
-/** A key as WATCH saw it. `etag` is undefined if it had no value. */
+/** A key as WATCH saw it. `etag` is undefined if it had no value, and the cluster version gives an absence no ETag. */
 export type Watched = { readonly database: number; readonly key: string; readonly etag: string | undefined }
 
 /**

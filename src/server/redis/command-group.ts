@@ -4,7 +4,6 @@
  */
 
 import { noBytes } from '../../base/bytes.ts'
-import { SunwiseError } from '../../base/errors.ts'
 import { pooledCopyOf } from '../../base/memory/byte-pool.ts'
 import { scratchBytesMax } from '../../base/memory/scratch-bytes.ts'
 import { noMemoryForValue } from '../../cluster/request-errors.ts'
@@ -18,10 +17,12 @@ import { WorkCost } from '../../model/redis/work.ts'
 import type {
   Callback,
   CheckOperation,
+  ETag,
   ReadOptions,
   ReadResponse,
   ResolvedBucket,
   TransactionResponse,
+  TransactRead,
 } from '../../model/requests.ts'
 import type { Content } from '../../model/versions/mutation.ts'
 import { discardValues } from '../../os/response-buffers.ts'
@@ -68,13 +69,22 @@ export function distinctKeysOf(calls: readonly DataCall[]): readonly string[] {
   return [...distinct]
 }
 
+/** Returns the condition that fails a transaction if a key no longer has this ETag, or has got one. */
+export function unchangedSince(etag: ETag | undefined): CheckOperation['options'] {
+  return etag === undefined ? { ifNoneMatch: '*' } : { ifMatch: [etag] }
+}
+
 /** Returns the operations that fail a transaction if a watched key has changed. */
 export function checksOf(watched: readonly Watched[]): CheckOperation[] {
-  return watched.map(({ key, etag }) => ({
-    op: 'check',
-    key: toBytes(key),
-    options: etag === undefined ? { ifNoneMatch: '*' } : { ifMatch: [etag] },
-  }))
+  return watched.map(({ key, etag }) => ({ op: 'check', key: toBytes(key), options: unchangedSince(etag) }))
+}
+
+/** Returns the operations that read keys, and fail if a watched one among them has changed. */
+export function readsOf(keys: readonly string[], watched: readonly Pick<Watched, 'key' | 'etag'>[]): TransactRead[] {
+  return keys.map((key) => {
+    const own = watched.find((each) => each.key === key)
+    return { op: 'get', key: toBytes(key), options: own && unchangedSince(own.etag) }
+  })
 }
 
 export function contentIn({ values: [stored] }: ReadResponse): Content | undefined {
@@ -118,18 +128,15 @@ export async function fetchKeys(
     commonSlotOf(keys) !== undefined
   if (isAtomic || watched.length > 0) {
     // A watched key that is also read gets no check, or it would count twice towards the limit of
-    // operations. Its ETag is compared below instead.
+    // operations.
     const checks = checksOf(watched.filter(({ key }) => !keys.includes(key)))
-    const operations = [...keys.map((key) => ({ op: 'get', key: toBytes(key) }) as const), ...checks]
+    const operations = [...readsOf(keys, watched), ...checks]
     const readBytesMax = limit === 'light' ? RedisLimits.lightWorkUnitsMax / WorkCost.byte : undefined
     const { results } = await settled<TransactionResponse>((done) =>
       router.transact(bucket, operations, { ...readOptionsOf(client), readBytesMax }, done),
     )
     for (const [index, key] of keys.entries()) {
       const { response } = results[index] as { readonly response: ReadResponse }
-      const etag = response.values.length > 0 ? response.etag : undefined
-      if (watched.some((each) => each.key === key && each.etag !== etag))
-        throw new SunwiseError('PRECONDITION_FAILED', 'A watched key has changed')
       contents.set(key, contentIn(response))
     }
     return contents

@@ -13,7 +13,7 @@ import { KeyMap } from '../../../base/collections/key-map.ts'
 import type { ErrorCode } from '../../../base/errors.ts'
 import { BucketLimits, RedisLimits } from '../../../config.ts'
 import { type Ballot, compareBallots, termOfStamp } from '../ballot.ts'
-import { type Condition, type Content, MutationKinds } from '../mutation.ts'
+import { type Condition, type Content, type Mutation, MutationKinds } from '../mutation.ts'
 import type { VersionSet } from '../version-set.ts'
 import {
   decodeKeyMetadata,
@@ -67,6 +67,8 @@ export type StepInput = {
     nowMs: number,
     contentOf: (key: string) => Content | undefined,
   ) => CommandSequenceOutput | undefined
+  /** Returns the ETag of a key without a value (absences.ts). With `watches`, it takes one if there is none. */
+  readonly absenceOf?: (key: Uint8Array, lastChange: Ballot, watches: boolean) => Ballot | undefined
   /** Responds to a mutation of the kind `undo`. */
   readonly undo?: (operand: Uint8Array) => Uint8Array | undefined
 }
@@ -292,7 +294,8 @@ class Step {
       const entry = entries[index]!
       const { content: current, metadata: before } = applied.get(entry) ?? entry.state
       const kind = MutationKinds[mutation.kind]
-      const content = matches(mutation.condition, current && before.etag)
+      const absence = this.#absenceFor(mutation, applied.get(entry) ?? entry.state)
+      const content = matches(mutation.condition, current && before.etag, absence)
         ? kind.next(current, mutation)
         : 'PRECONDITION_FAILED'
       if (typeof content === 'string') return failure(content, index, entry.state)
@@ -316,13 +319,19 @@ class Step {
       if (returnedBytes > allowance) return failure('RESPONSE_LIMIT', index, entry.state)
       results.push({
         existed: current !== undefined,
-        etag: (content ?? current) && metadata.etag,
+        etag: (content ?? current) === undefined ? absence : metadata.etag,
         modifiedAtMs: content && metadata.modifiedAtMs,
         expiresAtMs: content?.expiresAtMs ?? 0,
         returned,
       })
     }
     return results
+  }
+
+  /** Returns the ETag of a key's absence, if it has one and the mutation needs it. */
+  #absenceFor({ kind, condition }: Mutation, { key, content, metadata }: KeyState): Ballot | undefined {
+    if (content !== undefined || (kind !== 'watch' && typeof condition?.ifMatch !== 'object')) return undefined
+    return this.#input.absenceOf?.(key, metadata.etag, kind === 'watch')
   }
 
   /**
@@ -386,12 +395,14 @@ function hasExpired({ expiresAtMs }: Content, nowMs: number): boolean {
   return expiresAtMs !== 0 && expiresAtMs <= nowMs
 }
 
-/** Whether a key matches a precondition. `etag` is undefined if the key has no value. */
-export function matches(condition: Condition | undefined, etag: Ballot | undefined): boolean {
+/** Whether a key matches a precondition. `etag` is undefined if the key has no value, and it may then have an `absence`. */
+export function matches(condition: Condition | undefined, etag: Ballot | undefined, absence?: Ballot): boolean {
   if (condition === undefined) return true
   const { ifMatch, ifNoneMatch } = condition
-  if (etag === undefined) return ifMatch === undefined
-  return !ifNoneMatch && (typeof ifMatch !== 'object' || ifMatch.some((each) => compareBallots(each, etag) === 0))
+  if (ifNoneMatch && etag !== undefined) return false
+  if (typeof ifMatch !== 'object') return ifMatch === undefined || etag !== undefined
+  const own = etag ?? absence
+  return own !== undefined && ifMatch.some((each) => compareBallots(each, own) === 0)
 }
 
 function failure(code: ErrorCode, operation: number, { content, metadata }: KeyState): Failure {

@@ -13,18 +13,26 @@
  */
 
 import { SunwiseError } from '../../../base/errors.ts'
+import { firstVersionWith } from '../../../cluster/cluster-version.ts'
 import { Limits, RedisLimits } from '../../../config.ts'
 import { toBytes } from '../../../model/redis/binary-text.ts'
 import { allKeys } from '../../../model/redis/command.ts'
 import { replyTooLarge } from '../../../model/redis/keyspace.ts'
 import { nullArray, ok, Refusal, type Reply, replyBytes, status } from '../../../model/redis/reply.ts'
-import type { ReadResponse } from '../../../model/requests.ts'
+import type { ETag, ReadResponse, ResolvedBucket, TransactionResponse } from '../../../model/requests.ts'
 import { settled } from '../../../os/settled.ts'
 import type { CommandCall, QueuedTransaction, RedisClient, ServerCommand, Watched } from '../client.ts'
 import { isDataCall } from '../command-group.ts'
 import { abandoned, countPart, countRefusal, typedNameOf, wasDropped } from '../counted-refusals.ts'
 import { runInSlot } from '../data-calls.ts'
-import { afterFailedSelect, bucketNameOf, checkAllowsNonAtomic, databaseOf, findBucket } from '../databases.ts'
+import {
+  afterFailedSelect,
+  bucketNameOf,
+  checkAllowsNonAtomic,
+  databaseOf,
+  ensureBucket,
+  findBucket,
+} from '../databases.ts'
 import { DroppedCommands } from '../dropped-writes.ts'
 import { crossSlot, refusalOf, replyOfRead, StoreRefusal } from '../errors.ts'
 import { needsOneOrder } from '../merging-keyspace.ts'
@@ -258,6 +266,8 @@ async function runAtomically(
   watched: readonly Watched[],
 ): Promise<ReadonlyMap<CommandCall, Reply>> {
   if (calls.length + watched.length === 0) return new Map()
+  if (watched.some(({ etag }) => etag !== etagWithoutBucket) && findBucket(client) === undefined)
+    throw refusalOf(new SunwiseError('PRECONDITION_FAILED', 'The bucket of a watched key was deleted'))
   const replies = calls.every(isDataCall)
     ? await new Promise<readonly Reply[] | Refusal>((resolve) =>
         runInSlot(client, { calls, watched, mayStop: false }, resolve),
@@ -320,9 +330,26 @@ async function runInOrder(
 const isInStrongBucket = (client: RedisClient, { command }: CommandCall): boolean =>
   command.name !== 'flushall' && client.server.services.buckets.find(bucketNameOf(client))?.consistency === 'strong'
 
+/** No key has this ETag, so EXEC fails if the bucket has been created by then. */
+const etagWithoutBucket = '0'.repeat(32)
+
+/** Returns the ETag of a key's value, or of its absence (model/versions/strong/absences.ts). */
+async function etagOf(client: RedisClient, bucket: ResolvedBucket, key: Uint8Array): Promise<ETag | undefined> {
+  const { router, cluster, clusterVersion } = client.server.services
+  const options = { user: client.caller?.name }
+  // A value needs no request to the leader.
+  const found = await settled<ReadResponse>((done) => router.get(bucket, key, options, done))
+  if (found.values.length > 0) return found.etag
+  if (cluster !== undefined && clusterVersion() < firstVersionWith.watchedAbsences) return undefined
+  const { results } = await settled<TransactionResponse>((done) =>
+    router.transact(bucket, [{ op: 'get', key, watches: true }], options, done),
+  )
+  return (results[0] as { readonly response: ReadResponse }).response.etag
+}
+
 async function watch(client: RedisClient, [, ...keys]: readonly string[]): Promise<Reply> {
   const transaction = transactionOf(client)
-  const { database, server } = client
+  const { database } = client
   const { watched } = transaction
   // The transaction counts as spoiled until WATCH has succeeded. A client may ignore an error of
   // WATCH, or may have pipelined its EXEC already. That EXEC must fail, or it would commit without
@@ -330,7 +357,9 @@ async function watch(client: RedisClient, [, ...keys]: readonly string[]): Promi
   const wasSpoiled = transaction.isSpoiled
   transaction.isSpoiled = true
   if (commonSlotOf([...keys, ...watched.map(({ key }) => key)]) === undefined) throw crossSlot
-  const bucket = findBucket(client)
+  // Only a bucket that exists can notice a change.
+  const mayCreate = client.caller?.may('write', bucketNameOf(client)) === true
+  const bucket = findBucket(client) ?? (mayCreate ? await ensureBucket(client) : undefined)
   if (bucket?.conflict === 'merge') throw needsOneOrder('WATCH', bucket.name)
   if (bucket?.consistency === 'available')
     throw new Refusal('ERR WATCH needs a strong bucket, and this one is available', 'bucket_kind')
@@ -340,13 +369,12 @@ async function watch(client: RedisClient, [, ...keys]: readonly string[]): Promi
     if (watched.length === Limits.transactionOperationsMax - 1) {
       throw new Refusal(`ERR cannot watch more than ${watched.length} keys`, 'too_large')
     }
-    const found =
-      bucket && (await settled<ReadResponse>((done) => server.services.router.get(bucket, toBytes(key), {}, done)))
+    const etag = bucket === undefined ? etagWithoutBucket : await etagOf(client, bucket, toBytes(key))
     // If the connection has closed during the read, the transaction has ended, and nothing would
     // release a new reservation.
     const refusal = client.transaction === transaction ? reserve(client, transaction, key.length) : undefined
     if (refusal !== undefined) throw refusal
-    watched.push({ database, key, etag: found?.values.length ? found.etag : undefined })
+    watched.push({ database, key, etag })
   }
   transaction.isSpoiled = wasSpoiled
   return ok

@@ -20,14 +20,14 @@
 import { SunwiseError } from '../../../base/errors.ts'
 import { ClusterLimits, Limits, RedisLimits } from '../../../config.ts'
 import { Refusal } from '../../../model/redis/reply.ts'
-import type { ETag, ResolvedBucket } from '../../../model/requests.ts'
+import type { ResolvedBucket } from '../../../model/requests.ts'
 import { FairQueue } from '../../fair-queue.ts'
 import type { Services } from '../../services.ts'
 import { commonSlotOf } from '../slots.ts'
 import { jobsMax } from './batch-progress.ts'
 import { quoted } from './script.ts'
 import { ScriptPool } from './script-pool.ts'
-import { type Copy, SlotAccess } from './slot-access.ts'
+import { type Copy, SlotAccess, type WatchedKey } from './slot-access.ts'
 import type { Job, Missing, ScriptJobResult, ScriptTask, TaskResult } from './task.ts'
 import { TaskBatches } from './task-batches.ts'
 
@@ -46,7 +46,7 @@ export type Submission = {
   readonly keys: readonly string[]
   readonly mayWrite: boolean
   /** The watched keys. If the ETag of one has changed, the job fails with PRECONDITION_FAILED. */
-  readonly watched: readonly { readonly key: string; readonly etag: ETag | undefined }[]
+  readonly watched: readonly WatchedKey[]
   /** Throws if the client has gone, or its user has lost the rights for the job. */
   readonly check: () => void
 }
@@ -219,14 +219,14 @@ export class ScriptRunner {
     keys: readonly string[],
     fixed: Fixed,
   ): Promise<{ readonly outcome: TaskResult | Missing | undefined; readonly copy: Copy | undefined }> {
-    const { user } = group[0]!
+    const { user, watched } = group[0]!
     // Many groups may wait for a thread, and large copies for all of them would use too much
     // memory.
-    let copy = await slot.read(keys, waitingCopyBytesMax)
+    let copy = await slot.read(keys, watched, waitingCopyBytesMax)
     const prepare = (): ScriptTask | undefined => this.#taskOf(group, slot.bucket, copy!, fixed)
     const readAndPrepare = async (): Promise<ScriptTask | undefined> => {
       if (this.#stillWanted(group).length < group.length) return undefined
-      copy = await slot.read(keys)
+      copy = await slot.read(keys, watched)
       return prepare()
     }
     const outcome = await (copy === undefined
@@ -270,15 +270,12 @@ export class ScriptRunner {
   #taskOf(
     group: readonly Waiting[],
     bucket: ResolvedBucket | undefined,
-    { contents, etags }: Copy,
+    { contents }: Copy,
     fixed: Fixed,
   ): ScriptTask | undefined {
     const { authenticator, clock, limits } = this.#services
     const first = group[0]!
     if (this.#stillWanted(group).length < group.length) return undefined
-    if (first.watched.some(({ key, etag }) => etags.get(key) !== etag)) {
-      return fail(first, new SunwiseError('PRECONDITION_FAILED', 'A watched key has changed', { outcome: 'none' }))
-    }
     fixed.nowMs ??= withFraction(clock.epochMs())
     let { nowMs } = fixed
     // The leader has returned these values, so they have not expired. If this node's clock is

@@ -10,7 +10,7 @@ import { SeededRandom } from '../../../base/seeded-random.ts'
 import { RedisLimits } from '../../../config.ts'
 import { textOf } from '../../../model/redis/binary-text.ts'
 import { dataCommands } from '../../../model/redis/data-commands.ts'
-import { Keyspace, replyTooLarge } from '../../../model/redis/keyspace.ts'
+import { Keyspace, replyTooLarge, vanished } from '../../../model/redis/keyspace.ts'
 import { isError, type Reply, type RespVersion, replyBytes, writeReply } from '../../../model/redis/reply.ts'
 import { tooMuchWork } from '../../../model/redis/work.ts'
 import type { Content } from '../../../model/versions/mutation.ts'
@@ -67,7 +67,10 @@ function runTask(task: ScriptTask, index: number, progress: BatchProgress): Task
   const nowMs = Math.floor(task.nowMs)
   for (const content of contents.values()) countCopied(content?.value.length ?? 0)
   const changes = new Map<string, Content | undefined>()
-  const contentOf = (key: string): Content | undefined => (changes.has(key) ? changes : contents).get(key)
+  const contentOf = (key: string): Content | undefined => {
+    const content = (changes.has(key) ? changes : contents).get(key)
+    return content === vanished ? undefined : content
+  }
   const results: ScriptJobResult[] = []
   const untilMs = performance.now() + taskMsMax
   const random = new SeededRandom(task.seed)
@@ -85,7 +88,12 @@ function runTask(task: ScriptTask, index: number, progress: BatchProgress): Task
     if (result instanceof MissingKeys) return results.length > 0 ? { results, changes } : { missing: result.keys }
     results.push(result)
     // A string is the error of a job that was stopped. Its changes are dropped.
-    if (typeof result.replies !== 'string') for (const [key, content] of keyspace.changes) changes.set(key, content)
+    if (typeof result.replies !== 'string') {
+      for (const [key, content] of keyspace.strongChanges) {
+        const hasVanished = content === undefined && changes.get(key) !== undefined && contents.get(key) === undefined
+        changes.set(key, hasVanished ? vanished : content)
+      }
+    }
     bytes += replyBytes(result.replies) + replyBytes(result.messages)
     if (bytes > outputBytesMax || performance.now() > untilMs) break
   }

@@ -16,12 +16,15 @@ import type {
 } from '../../../model/requests.ts'
 import type { Content } from '../../../model/versions/mutation.ts'
 import { discardBuffer } from '../../../os/response-buffers.ts'
+import { readsOf, unchangedSince } from '../command-group.ts'
 import { notWritten } from '../errors.ts'
 import { expiryOptionsOf } from '../store-options.ts'
 import type { TaskResult } from './task.ts'
 
-/** A consistent snapshot of keys. Keys without a value have no ETag. */
+/** A consistent snapshot of keys. Keys without a value have no ETag, unless they are watched. */
 export type Copy = { readonly contents: Map<string, Content | undefined>; readonly etags: Map<string, ETag> }
+
+export type WatchedKey = { readonly key: string; readonly etag: ETag | undefined }
 
 export class SlotAccess {
   /** Undefined while the bucket does not exist. Its keys then have no values. */
@@ -48,14 +51,18 @@ export class SlotAccess {
     this.#transact([{ op: 'check', key: toBytes(this.#lockedKey), options: {} }], true, undefined, () => {})
   }
 
-  /** Resolves with undefined if the values have more than `bytesMax`. Rejects with a SunwiseError. */
-  read(keys: readonly string[], bytesMax?: number): Promise<Copy | undefined> {
+  /**
+   * Resolves with undefined if the values have more than `bytesMax`. Rejects with a SunwiseError,
+   * which is PRECONDITION_FAILED if one of the keys is `watched` and has changed.
+   */
+  read(keys: readonly string[], watched: readonly WatchedKey[], bytesMax?: number): Promise<Copy | undefined> {
     const { bucket } = this
     const copy: Copy = { contents: new Map(), etags: new Map() }
     for (const key of keys) copy.contents.set(key, undefined)
+    for (const { key, etag } of watched) if (etag !== undefined) copy.etags.set(key, etag)
     return new Promise((resolve, reject) => {
       if (bucket === undefined || keys.length === 0) return resolve(copy)
-      if (keys.length === 1 && this.#lockId === undefined && bucket.consistency === 'strong') {
+      if (keys.length === 1 && watched.length === 0 && this.#lockId === undefined && bucket.consistency === 'strong') {
         let isTooLarge = false
         const reserve = (bytes: number): boolean => {
           isTooLarge ||= bytesMax !== undefined && bytes > bytesMax
@@ -69,8 +76,7 @@ export class SlotAccess {
         })
       }
       if (this.#lockId !== undefined) this.#lockedKey ??= keys[0]
-      const gets = keys.map((key) => ({ op: 'get', key: toBytes(key) }) as const)
-      this.#transact(gets, false, bytesMax, (error, response) => {
+      this.#transact(readsOf(keys, watched), false, bytesMax, (error, response) => {
         if (error?.code === 'RESPONSE_LIMIT' && bytesMax !== undefined) return resolve(undefined)
         if (error !== undefined) return reject(notWritten(error))
         for (const [index, result] of response!.results.entries())
@@ -125,8 +131,7 @@ function add({ contents, etags }: Copy, key: string, { values: [stored], etag }:
 
 /** Returns the operation that stores the change of a key, if any, on condition that the key is as it was read. */
 function commitOf(key: string, etag: ETag | undefined, changes: TaskResult['changes']): TransactOperation {
-  const condition: { ifMatch?: ETag[]; ifNoneMatch?: '*' } =
-    etag === undefined ? { ifNoneMatch: '*' } : { ifMatch: [etag] }
+  const condition = unchangedSince(etag)
   const content = changes.get(key)
   if (content === undefined) return { op: changes.has(key) ? 'delete' : 'check', key: toBytes(key), options: condition }
   const { value, contentType, expiresAtMs } = content

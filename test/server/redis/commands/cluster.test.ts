@@ -54,6 +54,37 @@ test('A single node has all slots, at the address that the client used (slow)', 
   assert.equal(await client.call('READONLY'), 'OK')
 })
 
+/** The fixture founds its cluster with the oldest version. */
+async function upgrade(fixture: MemberFixture): Promise<void> {
+  assert.equal((await fixture.request('a', 'POST', '/v1/cluster/upgrade', '{}')).status, 200)
+}
+
+test('WATCH notices that another node has created and deleted an absent key, and nothing else (slow)', async () => {
+  await using fixture = new MemberFixture()
+  const clients = await foundCluster(fixture)
+  await upgrade(fixture)
+  using held = new DisposableStack()
+  for (const client of clients) held.use(client)
+  const callAll = async (client: RespClient, lines: string): Promise<Resp | undefined> =>
+    (await Promise.all(lines.split(', ').map((line) => client.call(...line.split(' '))))).at(-1)
+  for (const [index, client] of clients.entries()) {
+    const other = clients[(index + 1) % clients.length]!
+    const lock = `{${index}}lock`
+    for (const changes of [
+      [`SET ${lock} 1`, `DEL ${lock}`],
+      [`MSET ${lock} 1 ${lock}2 1`, `DEL ${lock} ${lock}2`],
+      [`MULTI, SET ${lock} 1, INCR ${lock}n, DEL ${lock}, EXEC`],
+    ]) {
+      assert.equal(await client.callPatiently('WATCH', lock), 'OK')
+      for (const lines of changes) assert.doesNotMatch(JSON.stringify(await callAll(other, lines)), /error/)
+      assert.equal(await callAll(client, `MULTI, SET ${lock}sum 1, EXEC`), null, changes[0])
+    }
+    await client.call('WATCH', lock)
+    await callAll(other, `WATCH ${lock}, UNWATCH, DEL ${lock}, MSET ${lock}2 1 ${lock}3 1`)
+    assert.deepEqual(await callAll(client, `MULTI, INCR ${lock}sum, SET ${lock} 1, EXEC`), [1, 'OK'])
+  }
+})
+
 test('All nodes name the same one master, leave out a node that is down, and follow it to a new port (slow)', async () => {
   await using fixture = new MemberFixture()
   const clients = await foundCluster(fixture)

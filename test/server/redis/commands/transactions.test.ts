@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { after, test } from 'node:test'
 import { Limits } from '../../../../src/config.ts'
 import { type Resp, RespClient, startRedisServer } from '../../../support/redis.ts'
+import { until } from '../../../support/wait.ts'
 import { errorOf, numbered } from './fixture.ts'
 
 const server = await startRedisServer({ shards: 2 })
@@ -129,6 +130,79 @@ test('WATCH: any change of a key fails the transaction, until EXEC or UNWATCH', 
   assert.equal(await lastOf(client, 'WATCH {w}a, SET {w}a 1, MULTI, EXEC'), null)
   assert.deepEqual(await lastOf(client, 'WATCH {w}a, GET {w}a, MULTI, INCR {w}b, EXEC'), [1])
   assert.deepEqual(await lastOf(client, 'WATCH {w}a, DEL {w}a, UNWATCH, MULTI, INCR {w}b, EXEC'), [2])
+})
+
+const setAndDelete = "redis.call('set',KEYS[1],1)redis.call('del',KEYS[1])"
+
+test('WATCH: an absent key that was created and deleted again fails every kind of EXEC (slow)', async () => {
+  using client = await RespClient.connect(server.port)
+  using other = await RespClient.connect(server.port)
+  const url = `http://127.0.0.1:${server.address.port}/v1/kv/db9/${encodeURIComponent('{a}lock')}`
+  const inTurn = (lines: string) => async () => {
+    for (const line of lines.split(', ')) await run(other, line)
+  }
+  const changes: Record<string, () => Promise<unknown>> = {
+    // This comes first, while the database has no bucket.
+    commands: inTurn('SET {a}lock 1 NX, DEL {a}lock'),
+    hash: inTurn('HSET {a}lock f 1, HDEL {a}lock f'),
+    rename: inTurn('SET {a}lock 1, RENAME {a}lock {a}moved'),
+    flush: inTurn('SET {a}lock 1, FLUSHDB'),
+    transaction: inTurn('MULTI, SET {a}lock 1, INCR {a}other, DEL {a}lock, EXEC'),
+    script: inTurn(`EVAL ${setAndDelete} 1 {a}lock`),
+    pipeline: () => run(other, 'SET {a}lock 1, DEL {a}lock, DEL {a}lock'),
+    scripts: async () => {
+      const calls = ["'exists',KEYS[1]", "'incr',KEYS[1]", "'del',KEYS[1]", "'exists',KEYS[1]"]
+      const lines = calls.map((call) => `EVAL return(redis.call(${call})) 1 {a}lock`)
+      assert.deepEqual(await run(other, lines.join(', ')), [0, 1, 1, 0])
+    },
+    expiry: async () => {
+      await run(other, 'SET {a}lock 1 PX 1')
+      await until('the key expires', async () => (await other.call('EXISTS', '{a}lock')) === 0)
+    },
+    http: async () => {
+      for (const method of ['PUT', 'DELETE']) assert.ok((await fetch(url, { method })).ok)
+    },
+  }
+  const bodies = ['SET {a}sum 1, ', 'SET {a}lock 1, ', 'GET {a}lock, ', 'GET {a}sum, ', 'EVAL return 1 {a}sum, ', '']
+  for (const each of [client, other]) await each.call('SELECT', 9)
+  for (const [name, change] of Object.entries(changes)) {
+    for (const body of bodies) {
+      await run(client, 'WATCH {a}lock')
+      await change()
+      // A later WATCH of another client must not hide the change.
+      await run(other, 'WATCH {a}lock, UNWATCH')
+      assert.equal(await lastOf(client, `MULTI, ${body}EXEC`), null, `${name}: ${body}`)
+    }
+  }
+})
+
+test('WATCH: deleting the bucket fails the transaction (slow)', async () => {
+  using client = await RespClient.connect(server.port)
+  for (const body of ['GET k', 'EVAL_RO return 1 k', 'SET k 2']) {
+    await run(client, 'SELECT 11, SET k 1, WATCH k')
+    const response = await fetch(`http://127.0.0.1:${server.address.port}/v1/buckets/db11`, { method: 'DELETE' })
+    assert.ok(response.ok, await response.text())
+    assert.equal(await lastOf(client, `MULTI, ${body}, EXEC`), null, body)
+  }
+})
+
+test('WATCH: a key that stays absent lets every kind of EXEC commit (slow)', async () => {
+  using client = await RespClient.connect(server.port)
+  using other = await RespClient.connect(server.port)
+  const idle = 'WATCH {b}k, UNWATCH, DEL {b}k, SET {b}k 1 XX, EXPIRE {b}k 9, SREM {b}k a, SET {b}n 1, DEL {b}n'
+  for (const each of [client, other]) await each.call('SELECT', 10)
+  for (const [body, reply] of [
+    ['SET {b}k 1', 'OK'],
+    ['SET {b}sum 1', 'OK'],
+    ['GET {b}k', null],
+    ["EVAL return(redis.call('incr',KEYS[1])) 1 {b}k", 1],
+    ["EVAL return(redis.call('incr',KEYS[1])) 1 {b}sum", 2],
+  ] as const) {
+    await run(client, 'WATCH {b}k')
+    await run(other, idle)
+    assert.deepEqual(await lastOf(client, `MULTI, ${body}, EXEC`), [reply], body)
+    await run(other, 'DEL {b}k')
+  }
 })
 
 test('MULTI: concurrent transfers lose nothing, and no reader sees half of one (slow)', async () => {
