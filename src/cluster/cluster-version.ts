@@ -46,6 +46,8 @@ export const firstVersionWith = {
   emptyFounding: 3,
   /** The absence of a key has an ETag, which Redis `WATCH` uses. */
   watchedAbsences: 3,
+  /** Nodes tell each other how many pub/sub subscribers they have. */
+  subscriberCounts: 3,
 } as const
 
 /** What changes for clients when a version becomes active. */
@@ -53,6 +55,10 @@ const changesByVersion: Readonly<Record<number, readonly string[]>> = {
   2: [
     'A strong bucket refuses a Redis MSET that cannot be atomic, such as one with keys of several slots. ' +
       'To allow it, run: sunwise bucket create BUCKET --consistency strong --non-atomic-multi',
+  ],
+  3: [
+    'A Redis EXEC fails if a watched key was absent, and has been created and deleted again.',
+    'The reply of a Redis PUBLISH counts the subscribers of all nodes.',
   ],
 }
 

@@ -8,7 +8,7 @@
 import type { Callback } from '../model/requests.ts'
 
 /** Each kind of message has its own listeners. There can be at most 32 kinds. */
-export const BroadcastKind = { pubsub: 0, scripts: 1, scanCursors: 2 } as const
+export const BroadcastKind = { pubsub: 0, scripts: 1, scanCursors: 2, subscriberCounts: 3 } as const
 export type BroadcastKind = (typeof BroadcastKind)[keyof typeof BroadcastKind]
 
 /** A message or a response. */

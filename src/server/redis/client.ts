@@ -20,6 +20,7 @@ import type { KeyEstimates } from './key-estimates.ts'
 import type { ScanCursors } from './scan-cursors.ts'
 import type { ScriptCache } from './scripts/script-cache.ts'
 import type { ScriptRunner } from './scripts/script-runner.ts'
+import type { SubscriberCounts } from './subscriber-counts.ts'
 import type { Subscriptions } from './subscriptions.ts'
 
 /** The state that the Redis connections of one thread share. */
@@ -28,6 +29,7 @@ export type RedisServer = {
   readonly listener: Listener
   readonly clients: Set<RedisClient>
   readonly subscriptions: Subscriptions
+  readonly subscriberCounts: SubscriberCounts
   /** Every command and subcommand by its name. */
   readonly commands: ReadonlyMap<string, Command>
   readonly scriptCache: ScriptCache

@@ -15,6 +15,7 @@ import { KeyEstimates } from './key-estimates.ts'
 import { ScanCursors } from './scan-cursors.ts'
 import { ScriptCache } from './scripts/script-cache.ts'
 import { ScriptRunner } from './scripts/script-runner.ts'
+import { SubscriberCounts } from './subscriber-counts.ts'
 import { Subscriptions } from './subscriptions.ts'
 
 const tickMs = 1000
@@ -33,13 +34,17 @@ export function createServer(services: Services): ProtocolServer {
     tickMs,
     tlsProfile,
   )
+  const subscriberCounts = new SubscriberCounts(services)
   const server: RedisServer = {
     services,
     listener,
     clients: new Set(),
     scriptCache: new ScriptCache(services.broadcasts),
-    scriptRunner: new ScriptRunner(services),
-    subscriptions: new Subscriptions(services.broadcasts),
+    scriptRunner: new ScriptRunner(services, subscriberCounts),
+    subscriptions: new Subscriptions(services.broadcasts, (kind, name, count) =>
+      subscriberCounts.set(kind, name, count),
+    ),
+    subscriberCounts,
     scanCursors: new ScanCursors(services.broadcasts),
     keyEstimates: new KeyEstimates(services),
     heavyWork: new HeavyWork(),

@@ -1,6 +1,6 @@
 /**
- * Stores the pub/sub subscriptions of one thread's clients, and delivers messages to them. No other
- * thread knows these subscriptions. Messages and queries reach this table as broadcasts
+ * Stores the pub/sub subscriptions of one thread's clients, and delivers messages to them. Other
+ * threads know only their numbers (subscriber-counts.ts). Messages and queries arrive as broadcasts
  * (../broadcasts.ts), whose first part is an `Operation` and a `Kind`.
  *
  *   operation   further parts       response
@@ -26,7 +26,7 @@ import { SharedBudget } from '../shared-budget.ts'
  * Maximum number of byte comparisons that matching one message against all patterns of a thread may
  * need. PSUBSCRIBE fails beyond it, because a subscriber could otherwise make every PUBLISH slow.
  */
-const channelComparisonsMax = 8_000_000
+export const channelComparisonsMax = 8_000_000
 
 export const Kind = { channel: 0, pattern: 1, shardChannel: 2 } as const
 export type Kind = (typeof Kind)[keyof typeof Kind]
@@ -57,9 +57,13 @@ const sentAtOnceBytesMax = 4 * 1024 * 1024
  * A work meter without a limit. `checkCapacity` has already limited the cost of all patterns, so a
  * message is never refused.
  */
-const unlimitedMeter = { spend: () => {} }
+export const unlimitedMeter = { spend: () => {} }
+
+/** Gets the new number of subscribers of a channel or a pattern. */
+type CountListener = (kind: Kind, name: string, count: number) => void
 
 export class Subscriptions {
+  readonly #onCount: CountListener
   readonly #broadcasts: Pick<Broadcasts, 'listen'>
   /** The subscribers by kind, then by channel or pattern. */
   readonly #subscribers = Object.values(Kind).map(() => new Map<string, Set<Subscriber>>())
@@ -73,8 +77,9 @@ export class Subscriptions {
    */
   readonly #patternUses = new Map<string, number>()
 
-  constructor(broadcasts: Pick<Broadcasts, 'listen'>) {
+  constructor(broadcasts: Pick<Broadcasts, 'listen'>, onCount: CountListener = () => {}) {
     this.#broadcasts = broadcasts
+    this.#onCount = onCount
   }
 
   namesOf(client: Subscriber, kind: Kind): string[] {
@@ -117,7 +122,7 @@ export class Subscriptions {
     const byName = this.#subscribers[kind]!
     if (!byName.has(name)) byName.set(name, new Set())
     if (kind === Kind.pattern) this.#countPattern(held.user, name, 1)
-    byName.get(name)!.add(client)
+    this.#onCount(kind, name, byName.get(name)!.add(client).size)
     held.names[kind]!.add(name)
     held.bytes += memoryOf(name)
     this.#memory.reserve(held.user, memoryOf(name))
@@ -130,6 +135,7 @@ export class Subscriptions {
     const byName = this.#subscribers[kind]!
     const subscribers = byName.get(name)!
     subscribers.delete(client)
+    this.#onCount(kind, name, subscribers.size)
     if (subscribers.size === 0) byName.delete(name)
     if (kind === Kind.pattern) this.#countPattern(held.user, name, -1)
     held.bytes -= memoryOf(name)
@@ -234,7 +240,7 @@ function memoryOf(name: string): number {
  * Returns the worst-case number of comparisons for matching a channel against a pattern. The part
  * after a star is tried at each byte of the channel.
  */
-function comparisonsOf(name: string): number {
+export function comparisonsOf(name: string): number {
   const afterStar = name.includes('*') ? name.length - name.indexOf('*') - 1 : 0
   return memoryOf(name) + afterStar * RedisLimits.channelBytesMax
 }

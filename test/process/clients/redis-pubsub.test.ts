@@ -27,16 +27,16 @@ test('messages reach all nodes in order, and a paused or killed node delays noth
   const untilCounted = (publisher: RespClient, count: number) =>
     until(`${count} subscribers are counted`, async () => {
       const reply = await within('NUMSUB replies', publisher.call('PUBSUB', 'NUMSUB', 'all'), { limitMs: 5000 })
-      return String(reply) === `all,${count}`
+      return String(reply) === `all,${count}` && (await publisher.call('SPUBLISH', 'counted', 'x')) === count
     })
   const assertDelivers = async (publisher: RespClient, receivers: readonly RespClient[]): Promise<void> => {
-    const counts = await Promise.all(upTo(500).map((index) => publisher.call('PUBLISH', 'all', index)))
-    assert.deepEqual(new Set(counts), new Set([1]))
+    await Promise.all(upTo(500).map((index) => publisher.call('PUBLISH', 'all', index)))
     for (const receiver of receivers)
       for (const index of upTo(500)) assert.deepEqual(await receiver.next(), ['message', 'all', String(index)])
   }
 
   for (const subscriber of subscribers) await subscriber.call('SUBSCRIBE', 'all')
+  for (const subscriber of await connectToAll()) await subscriber.call('SSUBSCRIBE', 'counted')
   for (const publisher of publishers) await untilCounted(publisher, 3)
   for (const publisher of publishers) await assertDelivers(publisher, subscribers)
 

@@ -105,7 +105,7 @@ export class RedisHarness implements AsyncDisposable {
       counters: new ClientCounters(this.counterMemory, 'redis'),
       limits,
       descriptors: { isTooMany: () => false },
-      broadcasts: { listen: () => {} },
+      broadcasts: { listen: () => {}, send: () => {} },
       thread: 0,
     }
     this.listener = createServer(services as unknown as Services) as Listener

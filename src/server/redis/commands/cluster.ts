@@ -82,12 +82,19 @@ async function nodes(client: RedisClient): Promise<Reply> {
 
 async function info(client: RedisClient): Promise<Reply> {
   const { epoch, nodes } = await leadersOf(client)
+  const withoutQuorum = client.server.services.health.partitionsWithoutQuorum?.().length ?? 0
+  const failed = (withoutQuorum * Limits.slots) / Limits.partitions
   const text = linesOf({
+    // With `fail`, clients would refuse to connect, although other slots and buckets still work.
     cluster_state: 'ok',
     cluster_slots_assigned: Limits.slots,
+    cluster_slots_ok: Limits.slots - failed,
+    cluster_slots_pfail: 0,
+    cluster_slots_fail: failed,
     cluster_known_nodes: nodes.length,
     cluster_size: 1,
     cluster_current_epoch: epoch,
+    cluster_my_epoch: epoch,
   })
   return { type: 'verbatim', text }
 }
@@ -106,7 +113,8 @@ export const clusterCommands: readonly ServerCommand[] = [
   {
     ...common,
     name: 'cluster|info',
-    summary: 'Counts the live nodes. Its state is always `ok`, so use `sunwise status` to monitor a cluster.',
+    summary:
+      'Counts the live nodes, and the slots without a quorum. Its state is always `ok`, so use `sunwise status`.',
     serve: info,
   },
   {

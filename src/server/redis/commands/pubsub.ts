@@ -36,26 +36,20 @@ function broadcast(
   kind: Kind,
   texts: readonly string[],
   combine: (responses: string[]) => Reply,
+  awaited: 'node' | 'cluster' = 'cluster',
 ): Reply | Promise<Reply> {
   const message = [Uint8Array.of(operation, kind), ...texts.map(toBytes)]
   let reply: Reply | undefined
   let settle = (settled: Reply): void => {
     reply = settled
   }
-  client.server.services.broadcasts.send(
-    BroadcastKind.pubsub,
-    message,
-    // Every node gets the message, but PUBLISH waits only for the threads of this node, and counts
-    // only their subscribers, as in Redis Cluster. A query needs the responses of all.
-    operation === Operation.publish ? 'node' : 'cluster',
-    (error, parts) => {
-      try {
-        settle(parts === undefined ? refusalOf(error) : combine(parts.map(textOf)))
-      } catch (thrown) {
-        settle(refusalOf(thrown))
-      }
-    },
-  )
+  client.server.services.broadcasts.send(BroadcastKind.pubsub, message, awaited, (error, parts) => {
+    try {
+      settle(parts === undefined ? refusalOf(error) : combine(parts.map(textOf)))
+    } catch (thrown) {
+      settle(refusalOf(thrown))
+    }
+  })
   return (
     reply ??
     new Promise((resolve) => {
@@ -133,9 +127,11 @@ function publish(name: string, kind: Kind, summary: string): ServerCommand {
     // A client that subscribes to this channel must get the reply to PUBLISH before its own
     // message.
     if (client.subscriptions > 0) client.holdMessages()
-    const reply = broadcast(client, Operation.publish, kind, args.slice(1), (counts) =>
-      counts.reduce((sum, count) => sum + Number(count), 0),
-    )
+    // Every node gets the message, but PUBLISH waits for the others only if it lacks their counts.
+    const others = client.server.subscriberCounts.ofOtherNodes(kind, args[1]!)
+    const sumOf = (counts: string[]): number => counts.reduce((sum, count) => sum + Number(count), others ?? 0)
+    const awaited = others === undefined ? 'cluster' : 'node'
+    const reply = broadcast(client, Operation.publish, kind, args.slice(1), sumOf, awaited)
     if (!(reply instanceof Promise)) return reply
     const { user = '', server } = client
     server.publishing.reserve(user, messageBytesOf(args))
@@ -199,7 +195,11 @@ export const pubsubCommands: readonly ServerCommand[] = [
   unsubscribe('unsubscribe', Kind.channel, 'channel', 'Stops listening to some or all channels.'),
   unsubscribe('punsubscribe', Kind.pattern, 'pattern', 'Stops listening to some or all patterns.'),
   unsubscribe('sunsubscribe', Kind.shardChannel, 'channel', 'Stops listening to some or all shard channels.'),
-  publish('publish', Kind.channel, 'Sends a message to a channel. The reply counts the subscribers of this node.'),
+  publish(
+    'publish',
+    Kind.channel,
+    'Sends a message to a channel. The reply counts the subscribers of all nodes, and may lag by a second.',
+  ),
   publish('spublish', Kind.shardChannel, 'Sends a message to a shard channel. The reply counts as for PUBLISH.'),
   {
     ...question,

@@ -9,7 +9,7 @@ import type { Keyspace } from '../../../model/redis/keyspace.ts'
 import { Refusal, type Reply, status } from '../../../model/redis/reply.ts'
 import { findMissing, versionRefusal } from '../commands/unsupported.ts'
 import { quoted } from './script.ts'
-import type { RefusedCommands, ScriptCall } from './task.ts'
+import { channelKeyOf, type RefusedCommands, type ScriptCall, type ScriptTask } from './task.ts'
 
 const noName = new Refusal('ERR Please specify at least one argument for this redis lib call')
 const noChannels = new Refusal("NOPERM The user executing the script can't publish: it is limited to buckets")
@@ -60,6 +60,7 @@ export class ScriptCommands {
   readonly #script: ScriptCall
   readonly #output: JobOutput
   readonly #nowUs: number
+  readonly #subscribers: ScriptTask['subscribers']
   #messageBytes = 0
 
   /** `copy` has the keys that were read for the keyspace. PUBLISH and refused commands add themselves to `output`. */
@@ -69,12 +70,14 @@ export class ScriptCommands {
     script: ScriptCall,
     output: JobOutput,
     nowUs: number,
+    subscribers?: ScriptTask['subscribers'],
   ) {
     this.#keyspace = keyspace
     this.#copy = copy
     this.#script = script
     this.#output = output
     this.#nowUs = nowUs
+    this.#subscribers = subscribers
   }
 
   /** @throws MissingKeys */
@@ -134,10 +137,7 @@ export class ScriptCommands {
     return refusalOf('ERR Unknown Redis command called from script', args)
   }
 
-  /**
-   * Queues a message until the commit, because the script may still be aborted or run again. The
-   * number of subscribers is not known yet, so the reply is always 0.
-   */
+  /** Queues a message until the commit, because the script may still be aborted or run again. */
   #publish(args: Args): Reply {
     if (this.#script.lacksChannels) return noChannels
     this.#messageBytes += messageOverheadBytes + args[1]!.length + args[2]!.length
@@ -146,6 +146,6 @@ export class ScriptCommands {
       return tooManyMessages
     }
     this.#output.messages.push(args)
-    return 0
+    return this.#subscribers?.get(channelKeyOf(args)) ?? 0
   }
 }

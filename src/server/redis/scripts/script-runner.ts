@@ -5,7 +5,8 @@
  *
  * 1. One request reads their keys with the ETags.
  * 2. The pool runs the jobs on that copy (task-batches.ts). If the first job needs a key that it
- *    has not declared, steps 1 and 2 are repeated with that key.
+ *    has not declared, steps 1 and 2 are repeated with that key. If a job publishes to a channel
+ *    that has subscribers, step 2 is repeated with their number.
  * 3. One request writes their changes if no key's ETag has changed.
  *
  * The check of the ETags makes a script atomic. If it fails, the group runs again. If the outcome of
@@ -17,6 +18,7 @@
  * A slot is one of the 16,384 groups into which keys are hashed, as in Redis Cluster. All keys of a
  * transaction must be in one slot.
  */
+import { setImmediate } from 'node:timers/promises'
 import { SunwiseError } from '../../../base/errors.ts'
 import { ClusterLimits, Limits, RedisLimits } from '../../../config.ts'
 import { Refusal } from '../../../model/redis/reply.ts'
@@ -24,11 +26,13 @@ import type { ResolvedBucket } from '../../../model/requests.ts'
 import { FairQueue } from '../../fair-queue.ts'
 import type { Services } from '../../services.ts'
 import { commonSlotOf } from '../slots.ts'
+import type { SubscriberCounts } from '../subscriber-counts.ts'
+import { Kind } from '../subscriptions.ts'
 import { jobsMax } from './batch-progress.ts'
 import { quoted } from './script.ts'
-import { ScriptPool } from './script-pool.ts'
+import { ScriptPool, type TaskOutcome } from './script-pool.ts'
 import { type Copy, SlotAccess, type WatchedKey } from './slot-access.ts'
-import type { Job, Missing, ScriptJobResult, ScriptTask, TaskResult } from './task.ts'
+import { channelKeyOf, type Job, type Missing, type ScriptJobResult, type ScriptTask, type TaskResult } from './task.ts'
 import { TaskBatches } from './task-batches.ts'
 
 /** Maximum number of groups that one serving thread runs at a time. Each holds a copy of its keys. */
@@ -64,9 +68,12 @@ type Waiting = Omit<Submission, 'queue'> & {
 
 /**
  * The time and the random seed of a group. They stay the same when it runs again with more keys,
- * because a script may compute the name of a key from them.
+ * because a script may compute the name of a key from them. So do the numbers of `subscribers`.
  */
-type Fixed = { readonly seed: number; readonly originMs: number; nowMs?: number }
+type Fixed = { readonly seed: number; readonly originMs: number; nowMs?: number; subscribers?: Map<string, number> }
+
+/** Counting subscribers yields to other requests after this time, because it may match many patterns. */
+const countingMsMax = 2
 
 /**
  * Maximum size of the snapshot that a group keeps while it waits for a thread. A larger one is
@@ -85,6 +92,7 @@ type RunnerServices = Pick<Services, 'router' | 'clock' | 'limits' | 'authentica
 
 export class ScriptRunner {
   readonly #services: RunnerServices
+  readonly #subscriberCounts: Pick<SubscriberCounts, 'ofAllNodes'>
   readonly #pool = new ScriptPool()
   readonly #batches = new TaskBatches(this.#pool)
   /** The waiting jobs of each queue. The connections limit their number. */
@@ -100,7 +108,8 @@ export class ScriptRunner {
    */
   readonly #foundSlots = new FairQueue({ capacity: scriptSlotsMax, userCapacity: 1 })
 
-  constructor(services: RunnerServices) {
+  constructor(services: RunnerServices, subscriberCounts: Pick<SubscriberCounts, 'ofAllNodes'>) {
+    this.#subscriberCounts = subscriberCounts
     this.#services = services
   }
 
@@ -226,14 +235,43 @@ export class ScriptRunner {
     const prepare = (): ScriptTask | undefined => this.#taskOf(group, slot.bucket, copy!, fixed)
     const readAndPrepare = async (): Promise<ScriptTask | undefined> => {
       if (this.#stillWanted(group).length < group.length) return undefined
-      copy = await slot.read(keys, watched)
+      copy ??= await slot.read(keys, watched)
       return prepare()
     }
+    const compute = async (run: () => Promise<TaskOutcome | undefined>): Promise<TaskOutcome | undefined> => {
+      for (;;) {
+        const outcome = await run()
+        const results = outcome !== undefined && 'results' in outcome ? outcome.results : []
+        if (!results.some(({ messages }) => messages.length > 0)) return outcome
+        if (!(await this.#addSubscribers(results, fixed))) return outcome
+      }
+    }
     const outcome = await (copy === undefined
-      ? this.#largeCopies.run(user, () => this.#batches.runAlone(user, readAndPrepare))
-      : this.#batches.run(user, prepare))
+      ? this.#largeCopies.run(user, () => compute(() => this.#batches.runAlone(user, readAndPrepare)))
+      : compute(() => this.#batches.run(user, prepare)))
     if (outcome instanceof SunwiseError) throw outcome
     return { outcome: outcome && 'stopped' in outcome ? fail(group[outcome.stopped]!, tooLong) : outcome, copy }
+  }
+
+  /** Counts the subscribers of the channels for which PUBLISH has replied 0. Returns whether there are any. */
+  async #addSubscribers(results: readonly ScriptJobResult[], fixed: Fixed): Promise<boolean> {
+    fixed.subscribers ??= new Map()
+    const { subscribers } = fixed
+    let hasAny = false
+    let untilMs = performance.now() + countingMsMax
+    for (const args of results.flatMap(({ messages }) => messages)) {
+      if (subscribers.has(channelKeyOf(args))) continue
+      const count = this.#subscriberCounts.ofAllNodes(
+        args[0] === 'publish' ? Kind.channel : Kind.shardChannel,
+        args[1]!,
+      )
+      subscribers.set(channelKeyOf(args), count)
+      hasAny ||= count > 0
+      if (performance.now() < untilMs) continue
+      await setImmediate()
+      untilMs = performance.now() + countingMsMax
+    }
+    return hasAny
   }
 
   /** Stores the changes of the jobs that `ran`, and ends these jobs. After a conflict, they stay in their queue. */
@@ -287,7 +325,8 @@ export class ScriptRunner {
     // the version of the users, because a removed user's name may be given to another person.
     const owner = `${first.user} ${first.database} ${authenticator.version}`
     const jobs = group.map(({ job }) => job)
-    return { owner, jobs, contents, seed: fixed.seed, nowMs, valueBytesMax, ttlMs: bucket?.ttlMs }
+    const { seed, subscribers } = fixed
+    return { owner, jobs, contents, seed, nowMs, valueBytesMax, ttlMs: bucket?.ttlMs, subscribers }
   }
 }
 

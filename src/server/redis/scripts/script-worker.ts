@@ -81,7 +81,7 @@ function runTask(task: ScriptTask, index: number, progress: BatchProgress): Task
     // Tells the pool which job is running, so that it can stop one that takes too long.
     progress.beginJob(index, results.length)
     // As in Redis, each job sees a later microsecond than the one before it.
-    const result = runJob(job, engine, keyspace, contents, Math.floor(task.nowMs * 1000) + results.length)
+    const result = runJob(job, engine, keyspace, task, Math.floor(task.nowMs * 1000) + results.length)
     progress.endJob()
     keepIfSmall(owner, engine)
     // Only the first job can ask for missing keys. A later job runs again in the next task.
@@ -117,7 +117,7 @@ function runJob(
   { version, calls }: Job,
   engine: Engine,
   keyspace: Keyspace,
-  copy: ScriptTask['contents'],
+  { contents, subscribers }: ScriptTask,
   nowUs: number,
 ): ScriptJobResult | MissingKeys {
   const output: JobOutput = { messages: [], refused: undefined }
@@ -127,7 +127,7 @@ function runJob(
     let reply: JobReply
     if (bytes > RedisLimits.replyBytesMax) reply = replyTooLarge
     else if ('script' in call) {
-      const commands = new ScriptCommands(keyspace, copy, call, output, nowUs)
+      const commands = new ScriptCommands(keyspace, contents, call, output, nowUs, subscribers)
       const mode = call.access === 'compile' ? 'compile' : version
       const seed = seedFrom(keyspace.random)
       try {

@@ -50,7 +50,12 @@ export type ScriptTask = {
   readonly valueBytesMax: number
   /** The default time to live of the bucket, if it has one. */
   readonly ttlMs?: number | undefined
+  /** The replies to PUBLISH, by `channelKeyOf`. Any other is 0. */
+  readonly subscribers?: ReadonlyMap<string, number> | undefined
 }
+
+/** Names the channel of a PUBLISH or an SPUBLISH. */
+export const channelKeyOf = ([command, channel]: Args): string => `${command} ${channel}`
 
 /** An error, or any other reply as binary text in RESP. Text is cheaper to clone than bytes. */
 export type JobReply = string | ErrorReply

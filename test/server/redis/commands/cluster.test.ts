@@ -49,7 +49,11 @@ test('A single node has all slots, at the address that the client used (slow)', 
       ['id', id, 'port', port],
     ],
   )
-  assert.equal(fieldsOf(await client.call('CLUSTER', 'INFO'))['cluster_state'], 'ok')
+  const info = fieldsOf(await client.call('CLUSTER', 'INFO'))
+  assert.deepEqual(
+    ['state', 'slots_ok', 'slots_pfail', 'slots_fail'].map((name) => info[`cluster_${name}`]),
+    ['ok', `${Limits.slots}`, '0', '0'],
+  )
   assert.equal(await client.call('CLUSTER', 'KEYSLOT', 'a{foo}b'), 12182)
   assert.equal(await client.call('READONLY'), 'OK')
 })
@@ -83,6 +87,38 @@ test('WATCH notices that another node has created and deleted an absent key, and
     await callAll(other, `WATCH ${lock}, UNWATCH, DEL ${lock}, MSET ${lock}2 1 ${lock}3 1`)
     assert.deepEqual(await callAll(client, `MULTI, INCR ${lock}sum, SET ${lock} 1, EXEC`), [1, 'OK'])
   }
+})
+
+test('PUBLISH counts the subscribers of all live nodes once the cluster version allows it (slow)', async () => {
+  await using fixture = new MemberFixture()
+  using held = new DisposableStack()
+  const clients = (await foundCluster(fixture)).map((client) => held.use(client))
+  for (const name of names) {
+    for (const line of ['SUBSCRIBE news', 'PSUBSCRIBE n*', 'SSUBSCRIBE news']) {
+      const subscriber = held.use(await RespClient.connect(fixture.server(name).redisAddress!.port))
+      await subscriber.call(...line.split(' '))
+    }
+  }
+  const countsAt = async (client: RespClient): Promise<string> => {
+    const lines = ['PUBLISH news x', 'PUBLISH nothing x', 'SPUBLISH news x', 'PUBLISH other x']
+    const script = "EVAL return(redis.call('publish','news','x')) 0"
+    const replies = [...lines, script, 'MULTI', lines[0]!, 'EXEC'].map((line) => client.call(...line.split(' ')))
+    return String((await Promise.all(replies)).filter((reply) => typeof reply !== 'string'))
+  }
+  const untilCounted = (client: RespClient, nodes: number) =>
+    until(
+      `${nodes} nodes count`,
+      async () => (await countsAt(client)) === String([2, 1, 1, 0, 2, 2].map((n) => n * nodes)),
+    )
+  assert.equal(await countsAt(clients[0]!), '2,1,1,0,0,2')
+  await upgrade(fixture)
+  for (const client of clients) await untilCounted(client, 3)
+  await Promise.all([fixture.stop('b'), fixture.stop('c')])
+  await untilCounted(clients[0]!, 1)
+  await until('the slots fail', async () => {
+    const info = fieldsOf(await clients[0]!.call('CLUSTER', 'INFO'))
+    return info['cluster_slots_ok'] === '0' && info['cluster_slots_fail'] === `${Limits.slots}`
+  })
 })
 
 test('All nodes name the same one master, leave out a node that is down, and follow it to a new port (slow)', async () => {

@@ -99,6 +99,32 @@ test('subscribers of both threads get a pipeline in order, and are counted until
   await until('no subscriber is left', async () => (await publisher.call('PUBLISH', 'all', 'x')) === 0)
 })
 
+test('a script gets the number of subscribers, may act on it, and publishes and writes once (slow)', async () => {
+  using held = new DisposableStack()
+  using publisher = await logIn()
+  const clients = await Promise.all(upTo(6).map(async () => held.use(await logIn())))
+  for (const [index, client] of clients.entries())
+    await client.call(
+      ...[
+        ['SUBSCRIBE', 'lua1'],
+        ['PSUBSCRIBE', 'lua*'],
+        ['SSUBSCRIBE', 'lua1'],
+      ][index % 3]!,
+    )
+  const script = `local first = redis.call('publish', 'lua1', 'x')
+    return {first, redis.call('publish', 'lua' .. first, 'x'), redis.call('spublish', 'lua1', 'x'),
+      redis.call('publish', 'other', 'x'), redis.call('incr', KEYS[1])}`
+  let runs = 0
+  await until('all subscribers are counted', async () => {
+    const reply = (await publisher.call('EVAL', script, 1, 'runs')) as number[]
+    assert.equal(reply.pop(), ++runs)
+    return String(reply) === '4,2,2,0'
+  })
+  await publisher.call('PUBLISH', 'lua1', 'end')
+  for (const payload of [...Array(runs).fill('x'), 'end'])
+    assert.deepEqual(await clients[0]!.next(), ['message', 'lua1', payload])
+})
+
 test('refuses long channels and large messages', async () => {
   using client = await logIn()
   const long = 'c'.repeat(RedisLimits.channelBytesMax + 1)
@@ -160,7 +186,8 @@ test('the messages of one user beyond its share wait for their turn, and those o
     send: (...[, , , done]: Parameters<Broadcasts['send']>) => confirm.push(() => done(undefined, [])),
   }
   const publishing = new SharedBudget(ThreadLimits.broadcastQueueBytesMax)
-  const shared = { services: { broadcasts }, publishing, heavyWork: new HeavyWork() }
+  const subscriberCounts = { ofOtherNodes: () => 0 }
+  const shared = { services: { broadcasts }, subscriberCounts, publishing, heavyWork: new HeavyWork() }
   const { serve } = pubsubCommands.find(({ name }) => name === 'publish')!
   const publish = (user: string, message: string) => {
     const client = { server: shared, user, caller: { name: user, may: () => true }, signal: { aborted: false } }

@@ -49,12 +49,15 @@ const mutate: DataRequests['mutate'] = (bucket, operation, done) => {
   )
   fixture.settle()
 }
-const runner = new ScriptRunner({
-  router: { get, mutate, transact },
-  clock,
-  limits: Limits,
-  authenticator: { version: 0 },
-} as unknown as Services)
+const runner = new ScriptRunner(
+  {
+    router: { get, mutate, transact },
+    clock,
+    limits: Limits,
+    authenticator: { version: 0 },
+  } as unknown as Services,
+  { ofAllNodes: () => 0 },
+)
 const read = (key: string): string | undefined => {
   const [stored] = fixture.get(toBytes(key), strongBucket).values
   return stored && textOf(stored.value)
