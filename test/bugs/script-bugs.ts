@@ -6,8 +6,8 @@ export const bugs: readonly Bug[] = [
     name: 'commits a script without a condition',
     patch: {
       file: 'src/server/redis/scripts/slot-access.ts',
-      find: 'etag === undefined ? { ifNoneMatch',
-      replace: 'true ? {} : $&',
+      find: 'unchangedSince(etag)',
+      replace: '{}',
     },
     test: {
       file: 'test/server/redis/scripts/script-runner.test.ts',

@@ -22,6 +22,7 @@ import type { ScriptCache } from './scripts/script-cache.ts'
 import type { ScriptRunner } from './scripts/script-runner.ts'
 import type { SubscriberCounts } from './subscriber-counts.ts'
 import type { Subscriptions } from './subscriptions.ts'
+import type { WatchedKey } from './watched-keys.ts'
 
 /** The state that the Redis connections of one thread share. */
 export type RedisServer = {
@@ -126,8 +127,8 @@ export type QueuedTransaction = {
   readonly reset: () => void
 }
 
-/** A key as WATCH saw it. `etag` is undefined if it had no value, and the cluster version gives an absence no ETag. */
-export type Watched = { readonly database: number; readonly key: string; readonly etag: string | undefined }
+/** A key as WATCH saw it. */
+export type Watched = WatchedKey & { readonly database: number }
 
 /**
  * A command that needs the connection or the server, and not just the values of its keys. If it has

@@ -17,12 +17,10 @@ import { WorkCost } from '../../model/redis/work.ts'
 import type {
   Callback,
   CheckOperation,
-  ETag,
   ReadOptions,
   ReadResponse,
   ResolvedBucket,
   TransactionResponse,
-  TransactRead,
 } from '../../model/requests.ts'
 import type { Content } from '../../model/versions/mutation.ts'
 import { discardValues } from '../../os/response-buffers.ts'
@@ -31,6 +29,7 @@ import type { CommandCall, RedisClient, Watched } from './client.ts'
 import { inParts } from './parts.ts'
 import { commonSlotOf } from './slots.ts'
 import { borrowingOptionsOf, readOptionsOf } from './store-options.ts'
+import { readsOf, unchangedSince } from './watched-keys.ts'
 
 export type DataCall = CommandCall<DataCommand>
 
@@ -69,22 +68,9 @@ export function distinctKeysOf(calls: readonly DataCall[]): readonly string[] {
   return [...distinct]
 }
 
-/** Returns the condition that fails a transaction if a key no longer has this ETag, or has got one. */
-export function unchangedSince(etag: ETag | undefined): CheckOperation['options'] {
-  return etag === undefined ? { ifNoneMatch: '*' } : { ifMatch: [etag] }
-}
-
 /** Returns the operations that fail a transaction if a watched key has changed. */
 export function checksOf(watched: readonly Watched[]): CheckOperation[] {
   return watched.map(({ key, etag }) => ({ op: 'check', key: toBytes(key), options: unchangedSince(etag) }))
-}
-
-/** Returns the operations that read keys, and fail if a watched one among them has changed. */
-export function readsOf(keys: readonly string[], watched: readonly Pick<Watched, 'key' | 'etag'>[]): TransactRead[] {
-  return keys.map((key) => {
-    const own = watched.find((each) => each.key === key)
-    return { op: 'get', key: toBytes(key), options: own && unchangedSince(own.etag) }
-  })
 }
 
 export function contentIn({ values: [stored] }: ReadResponse): Content | undefined {

@@ -16,15 +16,13 @@ import type {
 } from '../../../model/requests.ts'
 import type { Content } from '../../../model/versions/mutation.ts'
 import { discardBuffer } from '../../../os/response-buffers.ts'
-import { readsOf, unchangedSince } from '../command-group.ts'
 import { notWritten } from '../errors.ts'
 import { expiryOptionsOf } from '../store-options.ts'
+import { readsOf, unchangedSince, type WatchedKey } from '../watched-keys.ts'
 import type { TaskResult } from './task.ts'
 
 /** A consistent snapshot of keys. Keys without a value have no ETag, unless they are watched. */
 export type Copy = { readonly contents: Map<string, Content | undefined>; readonly etags: Map<string, ETag> }
-
-export type WatchedKey = { readonly key: string; readonly etag: ETag | undefined }
 
 export class SlotAccess {
   /** Undefined while the bucket does not exist. Its keys then have no values. */
