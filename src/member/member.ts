@@ -117,7 +117,7 @@ export class ClusterMember {
     options.sharedReplicaMap.clusterKey = clusterKey
     const nowMs = clock.monotonicMs()
     const replicaMap = (): TopologyReplicaMap => this.#replicaMap!
-    const bucketOf = (id: number): ResolvedBucket | undefined => this.#buckets.get(id)
+    const bucketOf = (id: number): ResolvedBucket | undefined => this.bucket(id)
     const isRetired = (id: number): boolean => !this.#buckets.has(id) && isRetiredBucket(replicaMap().topology, id)
     const repairFirst = (partition: number): void => this.repair.exchanges.repairFirst(partition)
 
@@ -524,9 +524,9 @@ export class ClusterMember {
     this.reports.gather([...alive, ...waiting.map(({ nodeId }) => nodeId)], request, done)
   }
 
-  /** Returns a bucket of the latest epoch that this node knows. */
+  /** Returns a bucket of the latest epoch that this node knows. No bucket has replicas until a topology is in use. */
   bucket(id: number): ResolvedBucket | undefined {
-    return this.#buckets.get(id)
+    return this.#replicaMap && this.#buckets.get(id)
   }
 
   /** Returns the other members, even before the topology is in use. Returns none if this node is not a member. */
