@@ -2,7 +2,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SunwiseError } from '../../src/base/errors.ts'
-import { pauseMsMin } from '../../src/base/pause-monitor.ts'
 import { Limits } from '../../src/config.ts'
 import { type Admission, socketReadBytes } from '../../src/server/admission.ts'
 import type { SharedBudget } from '../../src/server/shared-budget.ts'
@@ -63,13 +62,13 @@ test('The only request of a connection starts although others have used up the l
   assert.equal((await harness.call('PUT', '/v1/kv/default/k', { body: 'x' })).status, 204)
 })
 
-test('A waiting SET never starts once its client has gone', async () => {
+test('A waiting SET never starts once its client has gone and its time is over', async () => {
   await using harness = await RedisHarness.start()
   using client = await harness.connect()
   const release = fillBodies(harness.admission)
   client.write(`*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$${value.length}\r\n${value}\r\n`)
   await untilBodyWaits(harness.admission)
-  harness.offsetMs += pauseMsMin
+  harness.offsetMs += Limits.timeoutMsDefault
   client.close()
   release()
   await until('the connection closes', () => harness.listener.connectionCount === 0)
