@@ -41,6 +41,8 @@ export const Limits = {
   repeatMsMax: 30_000,
   /** Operations of a transaction. More are 413 REQUEST_TOO_LARGE. */
   transactionOperationsMax: 256,
+  /** Keys and ranges that the function of a transaction reads without `tx`. With more, it cannot write. */
+  separateReadsMax: 100_000,
   /**
    * A context token longer than this is 400 BAD_CONTEXT. This size fits 64 actors. With a receipt,
    * the headers of a response stay within the 4 KiB that nginx allows.

@@ -296,6 +296,7 @@ const limitTexts: { readonly [Name in LimitName]?: string } = {
   idempotencyMs: 'Time for which a strong bucket remembers an idempotency key and its response',
   repeatMsMax: 'Time after its first attempt in which a client may repeat a numbered write',
   transactionOperationsMax: 'Checks and operations of a transaction (`REQUEST_TOO_LARGE`)',
+  separateReadsMax: 'Keys that the function of a transaction reads without `tx` before it writes (`REQUEST_TOO_LARGE`)',
   transactionBytesDefault:
     'Keys and values that one transaction, Redis command or script writes. With values above 1 MiB: four times the largest value of the bucket, up to 16 MiB (`REQUEST_TOO_LARGE`)',
   transactionResponseBytesMax:

@@ -31,7 +31,7 @@ export function mistakenFounding(
     `expects a member of cluster ${clusterId} at this address`
   const replaces = name ?? 'ID, with the id of the lost member from "sunwise cluster members"'
   const rejoin =
-    `If this node has lost its disk, move "${directory}" aside, because it has the writes since then, ` +
+    `If this node has lost its disk, move "${directory}" aside (keep it: it has any writes that the new cluster accepted), ` +
     `and start with --join ${address} and --replaces ${replaces}`
   const keep = `To keep the new cluster instead, run this before the next start: sunwise cluster keep --data-dir ${shellWord(directory)}`
   return new SunwiseError('DIRECTORY_UNUSABLE', `${problem}. ${rejoin}. ${keep}`)

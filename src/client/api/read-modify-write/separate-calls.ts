@@ -7,6 +7,7 @@
  */
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { SunwiseError } from '../../../base/errors.ts'
+import { Limits } from '../../../config.ts'
 import { quotedKey } from '../key-bytes.ts'
 import { type StoredDigits, separateValues } from '../numbers/stored-digits.ts'
 import type { FoundValues } from '../results.ts'
@@ -44,9 +45,6 @@ export type SeparateUse = {
   readonly confirm?: ReadTest | undefined
   isWrite?: boolean
 }
-
-/** A run records at most this many uses of keys and ranges. */
-const keysMax = 100_000
 
 const none: readonly never[] = []
 /** The runs that enclose the present code. There are several if a function starts another transaction. */
@@ -166,7 +164,7 @@ export class SeparateCalls {
     if (!this.#isOpen) return
     this.#hasRead ||= use.isWrite !== true
     const uses = this.#uses?.get(id) ?? []
-    if (isRepeat(use, uses.at(-1)) || ++this.#count > keysMax) return
+    if (isRepeat(use, uses.at(-1)) || ++this.#count > Limits.separateReadsMax) return
     uses.push(use)
     this.#uses ??= new Map()
     this.#uses.set(id, uses)
@@ -175,9 +173,9 @@ export class SeparateCalls {
   /** Returns the uses of a key so far. @throws REQUEST_TOO_LARGE if a read of it may be missing */
   usesOf(key: OwnKey): readonly SeparateUse[] {
     if (this.#uses === undefined) return none
-    if (this.#hasRead && this.#count > keysMax) {
+    if (this.#hasRead && this.#count > Limits.separateReadsMax) {
       const message =
-        `Cannot write ${quotedKey(key)}: the function has used more than ${keysMax} keys with separate calls, ` +
+        `Cannot write ${quotedKey(key)}: the function has used more than ${Limits.separateReadsMax} keys with separate calls, ` +
         'so its separate reads cannot be checked. Make those calls before the function'
       throw new SunwiseError('REQUEST_TOO_LARGE', message)
     }

@@ -142,7 +142,8 @@ const wordings = {
   handshakeRefused: {
     severity: 'warning',
     message: ({ who, detail }) => `${who} cannot complete the handshake with ${detail}`,
-    advice: 'Correct the certificates, the release or the data directory of the wrong node, or stop it',
+    advice:
+      'Correct the certificates, the release or the data directory of the wrong node, or stop it. If it has lost its disk, start it on an empty directory with --join and --replaces',
   },
   siteLags: {
     severity: 'warning',
