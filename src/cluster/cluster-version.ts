@@ -48,6 +48,8 @@ export const firstVersionWith = {
   watchedAbsences: 3,
   /** Nodes tell each other how many pub/sub subscribers they have. */
   subscriberCounts: 3,
+  /** Tables have format 9 (`tableFormatIn`), and a list of a merging bucket gets outlines instead of values. */
+  outlines: 3,
 } as const
 
 /** What changes for clients when a version becomes active. */

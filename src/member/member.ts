@@ -243,6 +243,7 @@ export class ClusterMember {
     })
     const { replicaWaits } = this.coordinator.parts
     const hasTallies = (): boolean => options.version.active >= firstVersionWith.tallies
+    const hasOutlines = (): boolean => options.version.active >= firstVersionWith.outlines
     this.#lists = new VerifiedList({
       self,
       clock,
@@ -252,6 +253,7 @@ export class ClusterMember {
       clusterKey,
       replicaWaits,
       hasTallies,
+      hasOutlines,
       chosenRecords: this.#chosenRecords,
     })
     this.inspector = new KeyInspector({ clock, replicaMap, replicas, actors: this.coordinator.parts.actors })

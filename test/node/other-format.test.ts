@@ -75,7 +75,7 @@ test('The newest cluster version is raised with the version of any file', () => 
   const parts = [logFormatVersion, tableFormatVersion, rowFormatVersion, statsFormatVersion]
   assert.deepEqual(
     { newest, parts: [...parts, portableRecordVersion, dotSetFormatVersion] },
-    { newest: 3, parts: [7, 8, 1, 6, 6, 1] },
+    { newest: 3, parts: [7, 9, 1, 6, 6, 1] },
     'See "Change a format" in CONTRIBUTING.md, then update both here',
   )
 })

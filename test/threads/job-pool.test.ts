@@ -51,6 +51,7 @@ function compactionOf(lows: readonly number[], low: number): CompactionInput {
     outputs: [{ path: pathOf(low), tableId: { low, high: 1 } }],
     directory: 'tables',
     tableBytesWanted: 2 ** 30,
+    format: 9,
     bitsPerKey: 10,
     nowMs: 0,
     graceMs: 0,

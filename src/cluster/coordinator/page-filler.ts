@@ -6,13 +6,15 @@
  * replica sends is dead or missing on all, so its merged state is dead too. Any other key is shown
  * if the join of its records has a live value.
  *
- * In two cases the responses leave a key **undecided**. The list then reads again from that key,
+ * In three cases the responses leave a key **undecided**. The list then reads again from that key,
  * and asks the replicas for more:
  *
  * - A sends the key, and B, which has skipped dead keys, does not. Either A has missed a delete, or
  *   B a write. So for a while the replicas also send their dead keys.
  * - A sends values, and B only its versions, one of which A lacks. So from then on all replicas
  *   send values.
+ * - In a merging bucket, A and B send outlines (engine/storage/record-outline.ts) of concurrent
+ *   states, which may remove each other. So they send values in the next round.
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { pooledCopyOf } from '../../base/memory/byte-pool.ts'
@@ -22,6 +24,7 @@ import { positionBefore } from '../../engine/shard/key-range.ts'
 import { isReservedKey } from '../../engine/shard/reserved-keys.ts'
 import type { Clock } from '../../env.ts'
 import type { Receipt } from '../../model/requests.ts'
+import { isEmptyAt, stateHeadBytes } from '../../model/versions/merging/state-codec.ts'
 import { isLive, type Version } from '../../model/versions/version-set.ts'
 import type { CursorScope } from '../cursor.ts'
 import type { Found } from '../found.ts'
@@ -52,6 +55,10 @@ export type OpenPage = {
   after: Uint8Array | undefined
   /** Whether all replicas must send their values, because they have differed. */
   wantsAllValues: boolean
+  /** Whether all replicas can send the outlines of a merging bucket. */
+  readonly hasOutlines: boolean
+  /** Whether outlines have left the next key undecided. */
+  wantsStates: boolean
   /** Whether all partitions of the round have the same replicas. */
   hasOneReplicaSet: boolean
   /** Number of keys that the page shows. If it only `counts` them, `keys` stays empty. */
@@ -71,7 +78,9 @@ type Obstacle = 'undecided' | 'unreadable'
 /** Maximum keys in a response that is merged with others. Merging takes about a millisecond. */
 export const keysPerRequest = 256
 
-export const needsValues = ({ scope, valuesOf }: OpenPage): boolean => scope.values || valuesOf !== undefined
+export function needsValues({ scope, valuesOf, hasOutlines, wantsStates }: OpenPage): boolean {
+  return scope.values || (valuesOf !== undefined && (wantsStates || !hasOutlines))
+}
 
 /** Returns whether the page has reached its limit of keys or bytes. */
 export function isPageFull({ count, limit, bytes }: OpenPage): boolean {
@@ -109,6 +118,7 @@ export class PageFiller {
       const taken = this.#takeKey(page, merged, receipt, nowMs, isSole)
       if (taken === 'undecided' || taken === 'unreadable') return taken
       page.after = merged.key
+      page.wantsStates = false
       // After the last key of a partition, fall through, so that the cursor moves to the next one.
       const isLast = index === keys.length - 1 && reach === undefined
       if (taken === 'shown' && isPageFull(page) && !staysWhole(page, read) && !isLast) return 'part'
@@ -131,12 +141,16 @@ export class PageFiller {
       return readAgainFrom(page, key)
     }
     // If this node is the only replica, it leaves out the set of a key that it knows to be live.
-    if (isSole && !needsValues(page) && merged.sets[0]!.start === merged.sets[0]!.end) return show(page, key)
+    if (isSole && !page.scope.values && merged.sets[0]!.start === merged.sets[0]!.end) return show(page, key)
     const set = this.#records.loadJoin(merged)
     if (set === 'lacksValue') return readAgainFrom(page, key)
     if (set instanceof SunwiseError) return 'unreadable'
     const bytes = liveBytesOf(this.#records.record, nowMs, page.valuesOf)
     if (bytes === 'unreadable') return bytes
+    if (bytes === 'undecided') {
+      page.wantsStates = true
+      return readAgainFrom(page, key)
+    }
     if (bytes === 'dead' && !page.withDeleted) {
       page.dead++
       return 'dead'
@@ -194,11 +208,16 @@ function keepsResponse({ scope, valuesOf, hasOneReplicaSet }: OpenPage, isSole: 
   return isSole && hasOneReplicaSet && scope.values && valuesOf === undefined
 }
 
-/** Returns the total size of a record's live values. */
-function liveBytesOf(record: KeyRecord, nowMs: number, valuesOf?: ValuesOfRecord): number | 'dead' | 'unreadable' {
+/** Returns the total size of a record's live values, which is 0 for an outline. */
+function liveBytesOf(record: KeyRecord, nowMs: number, valuesOf?: ValuesOfRecord): number | 'dead' | Obstacle {
   const { set, cursor } = record
   if (valuesOf === undefined && set === undefined) return cursor.isLive(nowMs) ? cursor.value.length : 'dead'
-  const live = valuesOf ? valuesOf(record, nowMs) : record.versions.filter((version) => isLive(version, nowMs))
+  const { versions } = record
+  if (valuesOf !== undefined && versions.some(({ value }) => value.length === stateHeadBytes)) {
+    if (versions.length > 1) return 'undecided'
+    return isLive(versions[0]!, nowMs) && !isEmptyAt(versions[0]!.value, 0) ? 0 : 'dead'
+  }
+  const live = valuesOf ? valuesOf(record, nowMs) : versions.filter((version) => isLive(version, nowMs))
   if (live === undefined) return 'unreadable'
   return live.length === 0 ? 'dead' : live.reduce((bytes, { value }) => bytes + value.length, 0)
 }

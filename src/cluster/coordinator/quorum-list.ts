@@ -104,6 +104,8 @@ export type QuorumListOptions = {
   readonly listsMax?: number
   /** Whether all replicas can send tallies. Default: yes. */
   readonly hasTallies?: () => boolean
+  /** Whether all replicas can send the outlines of a merging bucket. Default: yes. */
+  readonly hasOutlines?: () => boolean
 }
 
 /** Options with which a kind of bucket adapts the list. */
@@ -243,6 +245,8 @@ export class QuorumList {
       limit,
       valuesOf: rules.valuesOf,
       wantsAllValues: false,
+      hasOutlines: this.#options.hasOutlines?.() !== false,
+      wantsStates: false,
       hasOneReplicaSet: false,
       wholePartitions: options.wholePartitions === true,
       withDeleted: options.withDeleted === true,

@@ -47,6 +47,9 @@ const residentVisitsMax = 2 * residentMax
 /** Memory for reading tables that is kept between pages. */
 const buffersBytesKept = 512 * 1024
 
+/** With `outlines`, a page may have the outline of a record instead (../storage/record-outline.ts). */
+export type ListSearch = KeySearch & { readonly outlines?: boolean }
+
 export class KeyLister {
   readonly #arena: Arena
   readonly #index: HashIndex
@@ -66,7 +69,7 @@ export class KeyLister {
    *
    * @throws TABLE_CORRUPT, DISK_FAILED
    */
-  firstKeys(partition: number, range: KeySearch, order?: SortedKeys, reads?: PageReads): KeyPage | undefined {
+  firstKeys(partition: number, range: ListSearch, order?: SortedKeys, reads?: PageReads): KeyPage | undefined {
     try {
       return this.#search(partition, range, order, reads)
     } finally {
@@ -104,9 +107,9 @@ export class KeyLister {
     this.#copies.rewind()
   }
 
-  #search(partition: number, range: KeySearch, order?: SortedKeys, reads?: PageReads): KeyPage | undefined {
-    const { bucketId, isReverse } = range
-    const options = { reads, isReverse, bounds: range, memory: this.#buffers }
+  #search(partition: number, range: ListSearch, order?: SortedKeys, reads?: PageReads): KeyPage | undefined {
+    const { bucketId, isReverse, outlines } = range
+    const options = { reads, isReverse, outlines, bounds: range, memory: this.#buffers }
     const inputs = this.#tables.reads.sourcesOf(partition, bucketId, startOf(range), options)
     const tables = inputs.length === 0 ? undefined : new MergingIterator(mergeOptions(inputs, isReverse))
     // `isCut`: a block was left out because the disk is slow. The caller must fetch it first.

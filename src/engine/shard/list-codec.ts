@@ -14,7 +14,8 @@
  *     8 u32 number of dead keys skipped   12 end | entries
  *
  * The entries are those of engine/storage/page-entries.ts. They have values only with
- * `ListFlag.withValues`. Without that flag and with `ListFlag.sole`, the record of a key with a
+ * `ListFlag.withValues`, and none with `ListFlag.valueless`. Otherwise they have outlines
+ * (engine/storage/record-outline.ts), and with `ListFlag.sole`, the record of a live key with a
  * single version is left out. With `ListFlag.tallies`, the entries are those of tally-codec.ts.
  */
 import { ByteReader, ByteWriter, copyBytes, copyOf, noBytes, u16At } from '../../base/bytes.ts'
@@ -67,6 +68,11 @@ export type ReplicaListRequest = KeySelection & {
    * reserved keys. Only in ascending order, and from other nodes only with `firstVersionWith.tallies`.
    */
   readonly tallies?: 'all' | 'withoutReserved' | undefined
+}
+
+/** Whether the outlines of records are enough for a request. It then needs neither values nor their sizes. */
+export function needsOnlyOutlines(request: Pick<ReplicaListRequest, 'withValues' | 'isValueless'>): boolean {
+  return !request.withValues && request.isValueless !== true
 }
 
 /** Keys of partitions with this replica's version sets, ordered by partition and key. */

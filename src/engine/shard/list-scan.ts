@@ -21,10 +21,10 @@ import type { ShardStore } from '../storage/store.ts'
 import { RangeProbe } from '../storage/tables/format/range-filter.ts'
 import type { FetchedPage } from '../storage/tables/reads/page-reads.ts'
 import type { DeadRanges } from './dead-ranges.ts'
-import { type KeyLister, residentMax } from './key-lister.ts'
+import { type KeyLister, type ListSearch, residentMax } from './key-lister.ts'
 import { type KeyPage, type KeySearch, keyOf } from './key-page.ts'
 import { rangeOf } from './key-range.ts'
-import type { ReplicaListRequest } from './list-codec.ts'
+import { needsOnlyOutlines, type ReplicaListRequest } from './list-codec.ts'
 import { ListSelection } from './list-selection.ts'
 import type { ListTallies, PageTally } from './list-tallies.ts'
 import type { PrefixFilter } from './prefix-filter.ts'
@@ -90,7 +90,7 @@ export type ListStop = {
 type ScanResult = ListStop | 'needsOrder' | 'needsBlocks' | SunwiseError
 
 /** A search whose limits are set anew for each partition. */
-type ReusedSearch = KeySearch & {
+type ReusedSearch = ListSearch & {
   limit: number
   residentLimit: number
   visitsMax: number
@@ -299,7 +299,7 @@ export class ListScan {
 
   #readPage(
     partition: number,
-    search: KeySearch,
+    search: ListSearch,
     order: SortedKeys | undefined,
     isFirst: boolean,
   ): KeyPage | 'needsBlocks' | SunwiseError {
@@ -381,6 +381,7 @@ function newSearch(wanted: ScanCommand, after: Uint8Array | undefined): ReusedSe
     nowMs: liveAtMs ?? 0,
     withDead: liveAtMs === undefined,
     isMerged,
+    outlines: needsOnlyOutlines(wanted),
     limit,
     residentLimit: limit,
     visitsMax,

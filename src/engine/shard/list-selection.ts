@@ -8,8 +8,9 @@
  */
 import { Limits } from '../../config.ts'
 import { keyEndPadded, sizeAt } from '../storage/record.ts'
+import { hasSiblingStates } from '../storage/record-outline.ts'
 import type { KeyPage, ListedRecord } from './key-page.ts'
-import type { ReplicaListRequest } from './list-codec.ts'
+import { needsOnlyOutlines, type ReplicaListRequest } from './list-codec.ts'
 
 type SelectionLimits = Pick<ReplicaListRequest, 'limit' | 'bytesMax' | 'withValues' | 'isValueless'>
 
@@ -79,7 +80,6 @@ export class ListSelection {
    * here too, so that the responses of both replicas end near the same key.
    */
   #sizeOf({ u8, i32, at }: ListedRecord): number {
-    const { withValues, isValueless } = this.#limits
-    return withValues || isValueless ? sizeAt(i32, at) : keyEndPadded(u8, at)
+    return needsOnlyOutlines(this.#limits) && !hasSiblingStates(u8, i32, at) ? keyEndPadded(u8, at) : sizeAt(i32, at)
   }
 }

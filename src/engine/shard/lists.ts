@@ -19,6 +19,7 @@ import { writeEntry } from '../storage/page-entries.ts'
 import { encodeSet } from '../storage/portable-record.ts'
 import { decodeRecord, flagsAt, keyBytesAt, keyStartAt, RecordFlag } from '../storage/record.ts'
 import { RecordCursor } from '../storage/record-cursor.ts'
+import { decodeOutline, outlineValueBytes } from '../storage/record-outline.ts'
 import type { ShardStore } from '../storage/store.ts'
 import { RangeProbe } from '../storage/tables/format/range-filter.ts'
 import { type FetchedPage, releasePage } from '../storage/tables/reads/page-reads.ts'
@@ -26,10 +27,11 @@ import { DeadRanges } from './dead-ranges.ts'
 import { KeyLister } from './key-lister.ts'
 import type { ListedRecord } from './key-page.ts'
 import { rangeOf, startOf } from './key-range.ts'
-import { decodeList, pageBytes, writePage } from './list-codec.ts'
+import { decodeList, needsOnlyOutlines, pageBytes, writePage } from './list-codec.ts'
 import { ListScan, type ListStop, type ScanCommand, type ScanSources, visitsMax } from './list-scan.ts'
 import { capacityOf } from './list-selection.ts'
 import { ListTallies } from './list-tallies.ts'
+import { isEmptyRecord } from './revivable-record.ts'
 import type { Responses } from './shard-responses.ts'
 import { SortedKeysCache } from './sorted-keys-cache.ts'
 
@@ -230,6 +232,7 @@ export class Lists {
         isReverse: range.isReverse,
         bounds: range,
         records,
+        outlines: needsOnlyOutlines(wanted),
         bytes: wanted.withValues ? wanted.bytesMax : 0,
       }
       const size = reads.fetchPage(partition, bucketId, startOf(range), extent, (page) => {
@@ -283,7 +286,9 @@ export class Lists {
   }
 
   /** Encodes the records as keys with version sets. The result is valid until the next call. */
-  #entriesOf(chosen: readonly ListedRecord[], { withValues, isMerged }: ListCommand): Uint8Array {
+  #entriesOf(chosen: readonly ListedRecord[], wanted: ListCommand): Uint8Array {
+    const { withValues, isMerged } = wanted
+    const outlines = needsOnlyOutlines(wanted)
     const needsOnlyKeys = !withValues && !isMerged
     const { actors } = this.#options.store
     const entries = this.#entries
@@ -293,18 +298,19 @@ export class Lists {
       const keyBytes = keyBytesAt(u8, at)
       // The caller merges nothing and wants no values, so a key with one plain version (`simple`)
       // is sent without its set.
-      if (needsOnlyKeys && (flagsAt(u8, at) & RecordFlag.simple) !== 0) {
+      if (needsOnlyKeys && (flagsAt(u8, at) & RecordFlag.simple) !== 0 && !isEmptyRecord(u8, i32, at)) {
         writeEntry(entries, u8, keyStart, keyBytes, noBytes)
         continue
       }
       const hasOneVersion = cursor.load(u8, i32, at, actors)
-      if (!withValues) cursor.value.length = 0
+      if (!withValues)
+        cursor.value.length = Math.min(cursor.value.length, outlines ? outlineValueBytes(cursor.typeCode) : 0)
       const portableBytes = hasOneVersion ? cursor.portableBytes : Number.POSITIVE_INFINITY
       if (portableBytes <= portable.length) {
         cursor.storePortable(portable, portableWords, 0)
         writeEntry(entries, u8, keyStart, keyBytes, portable, portableBytes)
       } else {
-        const set = decodeRecord(u8, i32, at, withValues ? 'views' : 'none')
+        const set = outlines ? decodeOutline(u8, i32, at) : decodeRecord(u8, i32, at, withValues ? 'views' : 'none')
         writeEntry(entries, u8, keyStart, keyBytes, encodeSet(set, actors))
       }
     }

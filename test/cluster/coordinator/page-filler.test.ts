@@ -47,6 +47,8 @@ function take(responses: ReplicaPage[], options: Partial<OpenPage> = {}) {
       hasReservedKeys: false,
       count: 0,
       wantsAllValues: false,
+      hasOutlines: true,
+      wantsStates: false,
     },
     ...{ partition: 0, after: undefined, keys: [], found: [], bytes: 0, dead: 0, deadWanted: 0, receipt: undefined },
     hasOneReplicaSet: true,

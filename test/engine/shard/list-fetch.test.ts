@@ -84,3 +84,30 @@ for (const order of ['ascending', 'scattered']) {
     }
   })
 }
+
+for (const [bytes, isSlowDisk] of [
+  [10_000, false],
+  [10_000, true],
+  [60_000, false],
+  [60_000, true],
+] as const) {
+  test(`A list of keys on a ${isSlowDisk ? 'slow' : 'fast'} disk reads at most 8 KiB of each value of ${bytes} bytes (slow)`, () => {
+    let isSlow = false
+    const readPolicy = { mayWait: () => !isSlow, begin: () => 0, end: () => false }
+    const fixture = new ListFixture({ seed: 1, segments: 12, mayCompact: true, readPolicy })
+    const names = [...namesOf('key', 50), ...namesOf('{one}', 200)]
+    for (const name of names) fixture.put([name], bytes)
+    isSlow = isSlowDisk
+    const { disk } = fixture
+    for (const [prefix, range] of [
+      ['', {}],
+      ['{one}', { reverse: true }],
+    ] as const) {
+      const before = { ...disk }
+      const wanted = names.filter((name) => name.startsWith(prefix))
+      assert.deepEqual(fixture.list(prefix, 100, range).sort(), wanted)
+      const read = disk.bytesFetched - before.bytesFetched + disk.bytesReadNow - before.bytesReadNow
+      assert.ok(read > 0 && read <= 8192 * wanted.length, `${read / wanted.length} bytes for each key`)
+    }
+  })
+}

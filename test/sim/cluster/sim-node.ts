@@ -234,6 +234,10 @@ export class SimNode extends SimMachine {
       this.events.push({ event, message })
     })
     const version = new ClusterVersion(catalog, this.build)
+    const showVersion = () =>
+      Atomics.store(new Int32Array(thread.memory.control), ControlWord.clusterVersion, version.active)
+    showVersion()
+    version.onActivated(showVersion)
     const time = new TimeAgreement(new StoreClock(this.clock), catalog, logger)
     const clock = this.options.usesStoreTime ? time.clock : this.clock
     const common = {

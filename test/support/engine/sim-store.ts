@@ -2,9 +2,10 @@
 import assert from 'node:assert/strict'
 import type { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { supportedVersions } from '../../../src/cluster/cluster-version.ts'
 import type { LogSeal, LogSecret } from '../../../src/engine/storage/log/log-group.ts'
 import type { RecoveredLog } from '../../../src/engine/storage/log/log-recovery.ts'
-import { createShardMemory } from '../../../src/engine/storage/shard-memory.ts'
+import { ControlWord, createShardMemory } from '../../../src/engine/storage/shard-memory.ts'
 import type { ShardStore, ShardStoreOptions } from '../../../src/engine/storage/store.ts'
 import { checkTableFile } from '../../../src/engine/storage/tables/checks/table-check.ts'
 import { type CompactionInput, compact } from '../../../src/engine/storage/tables/compaction/compaction.ts'
@@ -69,10 +70,12 @@ export type StoreOverrides = Partial<ShardStoreOptions> & { readonly segmentByte
 /** Returns the options for a `ShardStore` or `Shard`. */
 export function storeOptions(disk: Disk, overrides: StoreOverrides = {}): ShardStoreOptions {
   const { segmentBytes = 8192, segments = 64, budgetBytes = segments * segmentBytes, ...rest } = overrides
+  const memory = createShardMemory({ segmentBytes, segments, chunksMax: 4096, budgetBytes })
+  new Int32Array(memory.control)[ControlWord.clusterVersion] = supportedVersions.newest
   return {
     disk,
     directory: logDirectory,
-    memory: createShardMemory({ segmentBytes, segments, chunksMax: 4096, budgetBytes }),
+    memory,
     budgetBytes,
     crc32,
     logSecret,

@@ -35,7 +35,7 @@ import { compareRecords } from '../memory/sorted-keys.ts'
 import { isPurgeable, isPurgeableAlone } from '../purgeable.ts'
 import { bucketIdAt, keyBytesAt, keyStartAt } from '../record.ts'
 import { ControlWord, type ShardMemory } from '../shard-memory.ts'
-import type { BlockCodec, TableId } from './format/sstable.ts'
+import type { BlockCodec, TableFormat, TableId } from './format/sstable.ts'
 import { TableWriter, type WrittenTable } from './format/sstable-writer.ts'
 import type { PartitionRange } from './partition-range.ts'
 import { TableFinder } from './reads/table-finder.ts'
@@ -48,6 +48,7 @@ export type FlushInput = PartitionRange & {
   readonly path: string
   readonly directory: string
   readonly tableId: TableId
+  readonly format: TableFormat
   readonly bitsPerKey: number
   readonly actors: readonly ActorId[]
   readonly buckets: KnownBuckets
@@ -82,7 +83,7 @@ const sampleEvery = 16
  */
 export function flush(input: FlushInput, world: JobWorld, tools: StorageTools): FlushOutput {
   const { disk, memory } = world
-  const { tableId, bitsPerKey, actors } = input
+  const { tableId, format, bitsPerKey, actors } = input
   const scanner = new SegmentScanner(input)
   const { crc32, codec } = tools
   const finder = new TableFinder({ disk, memory: input.memory.tables, crc32, codec, reader: flushReader })
@@ -103,7 +104,7 @@ export function flush(input: FlushInput, world: JobWorld, tools: StorageTools): 
       throttle(0)
       for (let position = 0; position < count; position++) {
         scanner.moveTo(position)
-        writer ??= new TableWriter({ file, tableId, crc32, bitsPerKey, actors, leafIndex, throttle, memory })
+        writer ??= new TableWriter({ file, tableId, format, crc32, bitsPerKey, actors, leafIndex, throttle, memory })
         const { u8, i32, at } = scanner
         writer.add(partition, u8, i32, at)
         if (writer.records % sampleEvery !== 1) continue

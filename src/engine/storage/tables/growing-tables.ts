@@ -21,7 +21,7 @@ import type { Done, Jobs } from '../../../env.ts'
 import { EntryReader } from '../page-entries.ts'
 import type { BusyRange } from './compaction/compaction-policy.ts'
 import { levelOfIngested, sequenceOfIngested } from './compaction/run-placement.ts'
-import { MetaWord, tableFootBytes, tableHeadBytes, tableIdOf } from './format/sstable.ts'
+import { formatOfMeta, MetaWord, tableFootBytes, tableHeadBytes, tableIdOf } from './format/sstable.ts'
 import { blockOffset } from './format/sstable-meta.ts'
 import type { WrittenTable } from './format/sstable-writer.ts'
 import { isAfterTable, journalBytesOf } from './format/table-journal.ts'
@@ -107,7 +107,10 @@ export class GrowingTables {
       const { meta, actors } = open.get(tableId)!
       const block = meta[MetaWord.blocks]!
       const journalBytes = journalBytesOf(stats.get(tableId)!)
-      return { tableId, piece: { offset: blockOffset(meta, 0, block), block, journalBytes, actors } }
+      return {
+        tableId,
+        piece: { offset: blockOffset(meta, 0, block), block, format: formatOfMeta(meta), journalBytes, actors },
+      }
     }
     // Chunks that were overtaken or repeated have no successors, but those of another bucket may have.
     if (!isLarge || own.some((table) => table.bucketId === bucketId)) return undefined

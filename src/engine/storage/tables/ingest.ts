@@ -25,6 +25,7 @@ import { decodeSet } from '../portable-record.ts'
 import { encodeRecord, sizeOfRecord } from '../record.ts'
 import { RecordCursor } from '../record-cursor.ts'
 import type { FlushInput, StorageTools } from './flush.ts'
+import type { TableFormat } from './format/sstable.ts'
 import { TableWriter, type WrittenTable } from './format/sstable-writer.ts'
 import { journalPathOf } from './format/table-journal.ts'
 import { TableFinder } from './reads/table-finder.ts'
@@ -70,12 +71,14 @@ export type Received = {
 export type PieceStart = {
   readonly offset: number
   readonly block: number
+  /** That of the earlier pieces, if there are any. */
+  readonly format?: TableFormat
   readonly journalBytes: number
   readonly actors: readonly ActorId[]
 }
 
 export type IngestInput = Received &
-  Pick<FlushInput, 'memory' | 'actors' | 'path' | 'directory' | 'tableId' | 'bitsPerKey'> & {
+  Pick<FlushInput, 'memory' | 'actors' | 'path' | 'directory' | 'tableId' | 'format' | 'bitsPerKey'> & {
     readonly hashSeed: HashSeed
     /** Undefined: the job writes an ordinary table. */
     readonly piece?: PieceStart | undefined
@@ -174,6 +177,7 @@ class IngestJob {
     this.#writer = new TableWriter({
       file,
       tableId,
+      format: piece?.format ?? input.format,
       crc32,
       bitsPerKey,
       actors: this.#actors,

@@ -7,7 +7,7 @@ import { SunwiseError } from '../../../base/errors.ts'
 import type { JobWorld } from '../../../env.ts'
 import { withFile } from '../files.ts'
 import type { StorageTools } from './flush.ts'
-import { MetaWord } from './format/sstable.ts'
+import { formatOfMeta, MetaWord } from './format/sstable.ts'
 import { TableIterator } from './format/sstable-iterator.ts'
 import { blockOffset, metaActors } from './format/sstable-meta.ts'
 import { TableWriter, type WrittenTable } from './format/sstable-writer.ts'
@@ -34,6 +34,7 @@ export function sealTable(input: SealInput, world: JobWorld, { crc32, codec }: S
     const writer = new TableWriter({
       ...common,
       tableId,
+      format: formatOfMeta(meta),
       bitsPerKey,
       actors: metaActors(meta, 0),
       leafIndex: input.hasLeafIndex ? { disk } : undefined,

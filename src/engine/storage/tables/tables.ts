@@ -27,7 +27,7 @@ import { type DeletionsSource, MemoryDeletions } from './compaction/memory-delet
 import { sequenceOfFlush } from './compaction/run-placement.ts'
 import { type RewrittenPartitions, TableRewrites } from './compaction/table-rewrites.ts'
 import type { FlushInput, FlushOutput } from './flush.ts'
-import { type BlockCodec, tableIdOf, tableIdText } from './format/sstable.ts'
+import { type BlockCodec, tableFormatIn, tableIdOf, tableIdText } from './format/sstable.ts'
 import type { WrittenTable } from './format/sstable-writer.ts'
 import { journalBytesOf } from './format/table-journal.ts'
 import { GrowingTables } from './growing-tables.ts'
@@ -64,6 +64,7 @@ export type TabledStore = DeletionsSource &
       stableMsOf(partition: number): number | undefined
     }
     readonly hasFlushedRecords: boolean
+    readonly clusterVersion: number
     whenSynced(done: Done): void
   }
 
@@ -226,6 +227,7 @@ export class Tables extends CommittedTables {
       tableId,
       firstPartition: this.manifest.firstPartition,
       endPartition: this.manifest.endPartition,
+      format: tableFormatIn(this.#store.clusterVersion),
       bitsPerKey: bitsPerKeyYoung,
       actors: actors.ids(),
       buckets: buckets(),
@@ -263,6 +265,7 @@ export class Tables extends CommittedTables {
       hashSeed,
       actors,
       directory,
+      format: tableFormatIn(this.#store.clusterVersion),
       bitsPerKey: bitsPerKeyLast,
     }
     jobs.run('ingest', input, (error, output) => {
@@ -416,6 +419,7 @@ export class Tables extends CommittedTables {
       outputs,
       directory,
       tableBytesWanted,
+      format: tableFormatIn(this.#store.clusterVersion),
       bitsPerKey: compaction.isLast ? bitsPerKeyLast : bitsPerKeyYoung,
       nowMs: removalMs,
       graceMs: Limits.expiryGraceMs,

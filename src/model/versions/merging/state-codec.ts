@@ -39,6 +39,8 @@ import {
 
 const version = 5
 const Flag = { isEmpty: 1, hasTooManyWrites: 2, isRevivable: 4 } as const
+/** The first bytes of a state are its **head**, which has its flags. Every state is longer. */
+export const stateHeadBytes = 4
 const counterKey = fieldKeyOf('string', '')
 /** A caller that needs a larger share of the fields is faster if none stays packed. */
 const neededShareMax = 1 / 3

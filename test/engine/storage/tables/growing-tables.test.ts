@@ -1,7 +1,9 @@
 /** How the ingests of a large partition append to one table, and how it is sealed or abandoned. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { ControlWord } from '../../../../src/engine/storage/shard-memory.ts'
 import { readKeySample } from '../../../../src/engine/storage/tables/format/key-sample.ts'
+import { formatOfMeta } from '../../../../src/engine/storage/tables/format/sstable.ts'
 import { filesOf } from '../../../../src/engine/storage/tables/format/table-journal.ts'
 import { hashSeed, resultOf } from '../../../support/engine/sim-store.ts'
 import { treeFromScratch, visitPartition } from '../partitions/partition-scan.ts'
@@ -206,4 +208,24 @@ test('Growing tables: the bytes that a checkpoint has pinned outlast later pages
   )
   tables.files.release()
   checkToTheEnd(fixture)
+})
+
+test('A growing table keeps the format of its first piece when the cluster version rises', () => {
+  for (const [version, format] of [
+    [2, 8],
+    [3, 9],
+  ] as const) {
+    const fixture = new GrowingFixture({ valueBytes: 9000, segmentBytes: 32_768 })
+    const control = new Int32Array(fixture.node.store.options.memory.control)
+    for (const [page, active] of [version, 3, 3].entries()) {
+      control[ControlWord.clusterVersion] = active
+      assert.ifError(fixture.ingest(pageOf(tag, page)))
+    }
+    const formats = () => [...fixture.tables.reads.metas()].map(([, meta]) => formatOfMeta(meta))
+    assert.deepEqual([formats(), fixture.journals.length], [[format], 1])
+    fixture.rest()
+    assert.deepEqual([formats(), fixture.journals.length], [[format], 0])
+    fixture.cutPower()
+    fixture.checkReads()
+  }
 })

@@ -13,10 +13,11 @@ import {
 import { filterSeed } from '../../../../src/engine/storage/tables/format/bloom-filter.ts'
 import {
   type BlockCodec,
-  blockHeaderBytes,
+  blockPayloadOffset,
   blockRawBytes,
   blockRecords,
   findInBlock,
+  type TableFormat,
 } from '../../../../src/engine/storage/tables/format/sstable.ts'
 import { TableIterator } from '../../../../src/engine/storage/tables/format/sstable-iterator.ts'
 import {
@@ -87,12 +88,29 @@ export type Table = { readonly disk: SimDisk; readonly path: string; readonly wr
 
 export function writeTable(
   entries: readonly Entry[],
-  options: { disk?: SimDisk; path?: string; codec?: BlockCodec; bitsPerKey?: number; hasLeafIndex?: boolean } = {},
+  options: {
+    format?: TableFormat
+    disk?: SimDisk
+    path?: string
+    codec?: BlockCodec
+    bitsPerKey?: number
+    hasLeafIndex?: boolean
+  } = {},
 ): Table {
-  const { disk = new SimDisk(), path = 'table', codec, bitsPerKey = 10 } = options
+  const { disk = new SimDisk(), path = 'table', codec, format, bitsPerKey = 10 } = options
   const file = disk.createNow(path)
   const leafIndex = options.hasLeafIndex === true ? { disk } : undefined
-  const writer = new TableWriter({ file, tableId, crc32, bitsPerKey, actors, codec, leafIndex, throttle: () => {} })
+  const writer = new TableWriter({
+    file,
+    tableId,
+    format,
+    crc32,
+    bitsPerKey,
+    actors,
+    codec,
+    leafIndex,
+    throttle: () => {},
+  })
   for (const entry of entries) {
     const { u8, i32 } = recordOf(entry)
     writer.add(entry.partition, u8, i32, 0)
@@ -156,10 +174,10 @@ export function lookUp(
   let block32 = new Int32Array(block8.buffer)
   const records = blockRecords(block32, 0)
   const rawBytes = blockRawBytes(block32, 0)
-  let payload = blockHeaderBytes
+  let payload = blockPayloadOffset(block32, 0)
   let end = bytes
   if (rawBytes > 0) {
-    block8 = new Uint8Array(codec!.decompress(block8.subarray(blockHeaderBytes), rawBytes))
+    block8 = new Uint8Array(codec!.decompress(block8.subarray(payload), rawBytes))
     block32 = new Int32Array(block8.buffer)
     payload = 0
     end = rawBytes

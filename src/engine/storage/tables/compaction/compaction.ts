@@ -18,7 +18,7 @@ import { assumeWeakOrder, MemtableReader } from '../../memory/memtable-reader.ts
 import { bucketIdAt, keyBytesAt, keyStartAt } from '../../record.ts'
 import type { ShardMemory } from '../../shard-memory.ts'
 import type { StorageTools } from '../flush.ts'
-import type { TableId } from '../format/sstable.ts'
+import type { TableFormat, TableId } from '../format/sstable.ts'
 import { TableIterator, type TableIteratorOptions } from '../format/sstable-iterator.ts'
 import { readTableIndex } from '../format/sstable-meta.ts'
 import { TableWriter, type WrittenTable } from '../format/sstable-writer.ts'
@@ -60,6 +60,7 @@ export type CompactionInput = {
   readonly tableBytesWanted: number
   /** A larger table fails with TABLE_TOO_LARGE. Default: the limit of the format. */
   readonly tableBytesMax?: number | undefined
+  readonly format: TableFormat
   readonly bitsPerKey: number
   readonly nowMs: number
   readonly graceMs: number
@@ -154,10 +155,11 @@ export function compact(input: CompactionInput, world: JobWorld, tools: StorageT
       if (writer === undefined) {
         const { path, tableId } = input.outputs[outputs.length]!
         file = disk.createNow(path)
-        const { actors, bitsPerKey } = input
+        const { actors, format, bitsPerKey } = input
         writer = new TableWriter({
           file,
           tableId,
+          format,
           crc32,
           bitsPerKey,
           actors,

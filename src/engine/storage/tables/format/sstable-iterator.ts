@@ -8,20 +8,34 @@ import { assert } from '../../../../base/assert.ts'
 import { SunwiseError } from '../../../../base/errors.ts'
 import { type BufferAllocator, plainAllocator } from '../../../../base/memory/buffer-allocator.ts'
 import type { Crc32, DiskFile } from '../../../../env.ts'
+import { sizeAt } from '../../record.ts'
 import type { PartitionRange } from '../partition-range.ts'
 import {
   type BlockCodec,
+  blockBytesAt,
   blockHeaderBytes,
   blockPartition,
+  blockPayloadOffset,
   blockRawBytes,
   blockRecords,
+  bytesThroughOutline,
   compareRecordKey,
+  hasOutline,
   isBlock,
   isBlockInOrder,
+  isBlockOutline,
   MetaWord,
   startInBlock,
 } from './sstable.ts'
-import { blockOffset, findBlock, firstBlockOf, partitionOfBlock, tableCorrupt } from './sstable-meta.ts'
+import {
+  blockOffset,
+  findBlock,
+  firstBlockOf,
+  firstReadBytes,
+  partitionOfBlock,
+  planRead,
+  tableCorrupt,
+} from './sstable-meta.ts'
 
 export type TableIteratorOptions = PartitionRange & {
   readonly file: Pick<DiskFile, 'path' | 'readNow'>
@@ -33,6 +47,8 @@ export type TableIteratorOptions = PartitionRange & {
   readonly firstBlock?: number
   /** Ends the iteration before this block. Default: the first one of `endPartition`. */
   readonly endBlock?: number
+  /** Yields the outline of a record (../../record-outline.ts) if its block has one, and skips the rest of that block. */
+  readonly outlines?: boolean | undefined
   /** Bytes to read at a time. A larger block is read whole. */
   readonly portionBytes: number
   /** Lets portions grow up to this size, for a reader that may stop early or read on for long. */
@@ -61,11 +77,13 @@ export class TableIterator {
   /** The block that `next` opens after the current one. */
   #nextBlock: number
 
-  // The part of the file in memory: whole blocks [#portionBlock, #portionEnd).
+  // The part of the file in memory: the blocks [#portionBlock, #portionEnd). With `outlines`, it may
+  // have only the beginning of the last one.
   #portionU8: Uint8Array
   #portionI32: Int32Array
   #portionBlock = 0
   #portionEnd = 0
+  #portionBytes = 0
   #nextPortionBytes: number
 
   // The current block.
@@ -161,8 +179,19 @@ export class TableIterator {
     return this.#record + 1 === this.#records
   }
 
+  /** The outline in the current block, or undefined if it has none. @throws TABLE_CORRUPT */
+  get storedOutline(): Uint8Array | undefined {
+    const block = this.#nextBlock - 1
+    const start = this.#startInPortion(block)
+    if (!hasOutline(this.#portionI32, start)) return undefined
+    this.#check(block, isBlockOutline)
+    const outline = start + blockHeaderBytes
+    return this.#portionU8.subarray(outline, outline + sizeAt(this.#portionI32, outline))
+  }
+
   /** Returns where a record of the current block starts. */
   #startOf(record: number): number {
+    if (record === 0) return this.#payload
     return startInBlock(this.u8, this.#payload, this.#payloadEnd, this.#records, record)
   }
 
@@ -195,52 +224,83 @@ export class TableIterator {
     this.#records = 0
     if (block >= this.#endBlock) return false
     if ((block < this.#portionBlock || block >= this.#portionEnd) && !this.#readPortion(block)) return false
-    const { meta, crc32, file, throttle } = this.#options
-    const start = blockOffset(meta, 0, block) - blockOffset(meta, 0, this.#portionBlock)
-    const bytes = blockOffset(meta, 0, block + 1) - blockOffset(meta, 0, block)
-    throttle(bytes)
+    const { meta, file, throttle, outlines = false } = this.#options
+    const bytes = this.#sizeOf(block)
+    const neededBytes = outlines ? bytesThroughOutline(this.#portionI32, this.#startInPortion(block), bytes) : bytes
+    throttle(neededBytes)
+    if (this.#startInPortion(block) + neededBytes > this.#portionBytes) {
+      this.#read(block, block + 1, neededBytes)
+      if (this.#portionBytes < neededBytes) throw this.#damaged(block)
+    }
+    const start = this.#startInPortion(block)
     const u8 = this.#portionU8
     const i32 = this.#portionI32
-    if (!isBlock(u8, i32, start, bytes, meta[MetaWord.tableIdLow]!, block, crc32)) throw this.#damaged(block)
+    const isOutline = neededBytes < bytes
+    this.#check(block, isOutline ? isBlockOutline : isBlock)
     this.partition = blockPartition(i32, start)
     this.#records = blockRecords(i32, start)
     const rawBytes = blockRawBytes(i32, start)
-    if (rawBytes === 0) {
+    if (isOutline || rawBytes === 0) {
       this.u8 = u8
       this.i32 = i32
-      this.#payload = start + blockHeaderBytes
-      this.#payloadEnd = start + bytes
+      this.#payload = start + (isOutline ? blockHeaderBytes : blockPayloadOffset(i32, start))
+      this.#payloadEnd = start + neededBytes
     } else {
-      const raw = decompressBlock(u8, start, bytes, rawBytes, this.#options.codec, file.path)
+      const raw = decompressBlock(u8, i32, start, this.#options.codec, file.path)
       this.u8 = raw
       this.i32 = new Int32Array(raw.buffer)
       this.#payload = 0
       this.#payloadEnd = rawBytes
     }
-    if (
-      this.partition !== partitionOfBlock(meta, 0, block) ||
-      this.#records === 0 ||
-      !isBlockInOrder(this.u8, this.i32, this.#payload, this.#payloadEnd, this.#records)
-    ) {
-      throw this.#damaged(block)
-    }
+    const isInOrder = isOutline
+      ? this.#records === 1
+      : this.#records > 0 && isBlockInOrder(this.u8, this.i32, this.#payload, this.#payloadEnd, this.#records)
+    if (!isInOrder || this.partition !== partitionOfBlock(meta, 0, block)) throw this.#damaged(block)
     this.#record = 0
     this.#nextBlock = block + 1
     this.at = this.#payload
     return true
   }
 
+  #sizeOf(block: number): number {
+    const { meta } = this.#options
+    return blockOffset(meta, 0, block + 1) - blockOffset(meta, 0, block)
+  }
+
+  #startInPortion(block: number): number {
+    const { meta } = this.#options
+    return blockOffset(meta, 0, block) - blockOffset(meta, 0, this.#portionBlock)
+  }
+
+  /** @throws TABLE_CORRUPT */
+  #check(block: number, isIntact: typeof isBlock): void {
+    const { meta, crc32 } = this.#options
+    const start = this.#startInPortion(block)
+    const tableIdLow = meta[MetaWord.tableIdLow]!
+    if (!isIntact(this.#portionU8, this.#portionI32, start, this.#sizeOf(block), tableIdLow, block, crc32))
+      throw this.#damaged(block)
+  }
+
   /** Reads blocks from `block` on. False: `reach` does not allow it. */
   #readPortion(block: number): boolean {
-    const { meta, portionBytesMax, file, reach } = this.#options
+    const { meta, portionBytesMax, reach, outlines = false } = this.#options
     const reachEnd = reach === undefined ? this.#endBlock : reach(block, this.#endBlock)
     if (reachEnd === block) return false
     const portionBytes = this.#nextPortionBytes
     if (portionBytesMax !== undefined) this.#nextPortionBytes = Math.min(portionBytesMax, portionGrowth * portionBytes)
-    const from = blockOffset(meta, 0, block)
-    let end = block + 1
-    while (end < reachEnd && blockOffset(meta, 0, end + 1) - from <= portionBytes) end++
-    const bytes = blockOffset(meta, 0, end) - from
+    const { endBlock, bytes } = planRead(meta, block, reachEnd, portionBytes, outlines)
+    this.#read(block, endBlock, bytes)
+    // The blocks before the end of a truncated file are still intact.
+    for (let last = endBlock - 1; last >= block; last--) {
+      if (this.#startInPortion(last) + firstReadBytes(meta, last, outlines) <= this.#portionBytes) return true
+      this.#portionEnd = last
+    }
+    throw this.#damaged(block)
+  }
+
+  /** Reads `bytes` of the blocks [block, end) as the portion, or fewer if the file ends. */
+  #read(block: number, end: number, bytes: number): void {
+    const { meta, file } = this.#options
     if (bytes > this.#portionU8.length) {
       this.#memory.release(this.#portionU8)
       this.#portionU8 = this.#memory.allocate(bytes)
@@ -248,11 +308,7 @@ export class TableIterator {
     }
     this.#portionBlock = block
     this.#portionEnd = end
-    const read = file.readNow(this.#portionU8, 0, bytes, from)
-    // The blocks before the end of a truncated file are still intact.
-    while (blockOffset(meta, 0, this.#portionEnd) - from > read) this.#portionEnd--
-    if (this.#portionEnd === block) throw this.#damaged(block)
-    return true
+    this.#portionBytes = file.readNow(this.#portionU8, 0, bytes, blockOffset(meta, 0, block))
   }
 
   #damaged(block: number): SunwiseError {
@@ -264,16 +320,19 @@ export class TableIterator {
 /** Decompresses the payload of a checked block into new memory. @throws TABLE_CORRUPT */
 export function decompressBlock(
   u8: Uint8Array,
+  i32: Int32Array,
   start: number,
-  bytes: number,
-  rawBytes: number,
   codec: BlockCodec | undefined,
   path: string,
 ): Uint8Array {
   if (codec === undefined) throw tableCorrupt(path, 'it is compressed, and this runtime does not support zstd')
+  const rawBytes = blockRawBytes(i32, start)
   let raw: Uint8Array
   try {
-    raw = codec.decompress(u8.subarray(start + blockHeaderBytes, start + bytes), rawBytes)
+    raw = codec.decompress(
+      u8.subarray(start + blockPayloadOffset(i32, start), start + blockBytesAt(i32, start)),
+      rawBytes,
+    )
   } catch (error) {
     throw new SunwiseError('TABLE_CORRUPT', `Cannot read table "${path}": a compressed block is damaged`, {
       cause: error,

@@ -13,15 +13,19 @@ import type { ActorId } from '../../../../model/versions/version-set.ts'
 import { filterLineBytes, mayContain } from './bloom-filter.ts'
 import { isLeafDirectoryValid } from './leaf-index.ts'
 import {
+  blockBytesWanted,
   blockHeaderBytes,
   directoryEntryWords,
   footMagic,
+  formatOfMeta,
   indexEntryWords,
   longSeparator,
   MetaWord,
   metaHeaderWords,
-  metaMagic,
+  metaMagics,
+  sharedBlockBytesMax,
   sortByte,
+  type TableFormat,
   type TableId,
   tableBytesMax,
   tableFootBytes,
@@ -44,7 +48,12 @@ export function tableCorrupt(path: string, what: string): SunwiseError {
   return new SunwiseError('TABLE_CORRUPT', message, { extra: { path, damage: what } })
 }
 
-type TableFoot = { readonly tableId: TableId; readonly metaOffset: number; readonly metaBytes: number }
+type TableFoot = {
+  readonly format: TableFormat
+  readonly tableId: TableId
+  readonly metaOffset: number
+  readonly metaBytes: number
+}
 
 /** Reads the head and foot of a file. Returns where its meta is. @throws TABLE_CORRUPT, DISK_FAILED */
 export function readTableFoot(file: DiskFile, tableId: TableId | undefined, crc32: Crc32): TableFoot {
@@ -56,8 +65,9 @@ export function readTableFoot(file: DiskFile, tableId: TableId | undefined, crc3
   if (bytes !== tableFootBytes || words[0] !== footMagic || words[1]! >>> 0 !== crc32(foot, 8, tableFootBytes)) {
     throw tableCorrupt(file.path, 'its footer is damaged or missing')
   }
-  if (words[5] !== tableFormatVersion) {
-    throw tableCorrupt(file.path, `it has format version ${words[5]}, and this program reads ${tableFormatVersion}`)
+  const format = words[5]
+  if (format !== 8 && format !== tableFormatVersion) {
+    throw tableCorrupt(file.path, `it has format version ${format}, and this program reads 8 and ${tableFormatVersion}`)
   }
   const found = { low: words[6]! >>> 0, high: words[7]! >>> 0 }
   if (tableId !== undefined && (tableId.low !== found.low || tableId.high !== found.high)) {
@@ -65,13 +75,13 @@ export function readTableFoot(file: DiskFile, tableId: TableId | undefined, crc3
   }
   const head = new Uint8Array(tableHeadBytes)
   file.readNow(head, 0, tableHeadBytes, 0)
-  if (!isSameBytes(head, tableHeadOf(found))) throw tableCorrupt(file.path, 'its header is damaged')
+  if (!isSameBytes(head, tableHeadOf(found, format))) throw tableCorrupt(file.path, 'its header is damaged')
   const metaOffset = (words[2]! >>> 0) + (words[3]! >>> 0) * 0x1_0000_0000
   const metaBytes = words[4]! >>> 0
   if (metaOffset + metaBytes + tableFootBytes !== size || metaBytes > metaBytesMax || metaBytes % 64 !== 0) {
     throw tableCorrupt(file.path, `it has ${size} bytes, which does not match its footer`)
   }
-  return { tableId: found, metaOffset, metaBytes }
+  return { format, tableId: found, metaOffset, metaBytes }
 }
 
 /**
@@ -93,7 +103,7 @@ export function loadMeta(
   const base = at >>> 2
   if (
     bytes !== foot.metaBytes ||
-    i32[base + MetaWord.magic] !== metaMagic ||
+    i32[base + MetaWord.magic] !== metaMagics[foot.format] ||
     i32[base + MetaWord.bytes] !== foot.metaBytes ||
     i32[base + MetaWord.crc]! >>> 0 !== crc32(u8, at + 8, end)
   ) {
@@ -267,6 +277,31 @@ export function metaMayContain(i32: Int32Array, base: number, hashLow: number, h
 /** Returns the file offset of a block. If `block` is the block count, returns the end of the last block. */
 export function blockOffset(i32: Int32Array, base: number, block: number): number {
   return (i32[base + i32[base + MetaWord.index]! + block * indexEntryWords]! >>> 0) * 4
+}
+
+/**
+ * Returns how many bytes of a block a reader reads first. If it needs only `outlines`, that is the
+ * beginning of a large block, which then tells whether it needs more (`bytesThroughOutline`).
+ */
+export function firstReadBytes(meta: Int32Array, block: number, outlines: boolean): number {
+  const bytes = blockOffset(meta, 0, block + 1) - blockOffset(meta, 0, block)
+  return outlines && bytes > sharedBlockBytesMax && formatOfMeta(meta) > 8 ? blockBytesWanted : bytes
+}
+
+/** The blocks before `endBlock` that one read gets, and its size. It may get only the beginning of the last one. */
+export type BlockRead = { readonly endBlock: number; readonly bytes: number }
+
+/** Plans one read of the blocks [first, end). It gets the first block, and more within `bytesMax`. */
+export function planRead(meta: Int32Array, first: number, end: number, bytesMax: number, outlines: boolean): BlockRead {
+  const from = blockOffset(meta, 0, first)
+  let bytes = firstReadBytes(meta, first, outlines)
+  let endBlock = first + 1
+  for (; endBlock < end && from + bytes === blockOffset(meta, 0, endBlock); endBlock++) {
+    const more = bytes + firstReadBytes(meta, endBlock, outlines)
+    if (more > bytesMax) break
+    bytes = more
+  }
+  return { endBlock, bytes }
 }
 
 /**

@@ -16,6 +16,7 @@ import { StorageLimits } from '../../../../config.ts'
 import type { Crc32, Disk, DiskFile } from '../../../../env.ts'
 import type { ActorId } from '../../../../model/versions/version-set.ts'
 import { bucketIdAt, keyBytesAt, purgeTimeMs, RecordFlag, recordHeaderBytes, sizeAt } from '../../record.ts'
+import { encodeOutline } from '../../record-outline.ts'
 import { PurgeTimeSampler } from '../purge-times.ts'
 import { bandCountOf, bucketsCountedMax, emptyBitmapOf, type TableStats } from '../table-stats.ts'
 import { addToFilter, filterLineBytes, filterLines, filterProbes, filterSeed } from './bloom-filter.ts'
@@ -34,14 +35,15 @@ import {
   indexEntryWords,
   MetaWord,
   metaHeaderWords,
-  metaMagic,
+  metaMagics,
+  outlineFlag,
   sharedBlockBytesMax,
   sortByte,
   storeSeparator,
+  type TableFormat,
   type TableId,
   tableBytesMax,
   tableFootBytes,
-  tableFormatVersion,
   tableHeadBytes,
   tableHeadOf,
 } from './sstable.ts'
@@ -59,6 +61,8 @@ export type TableWriterOptions = {
    */
   readonly storedBytesOf?: (block: number) => number
   readonly tableId: TableId
+  /** See `tableFormatIn`. All pieces of a growing table have one format. Default: 8, which every release reads. */
+  readonly format?: TableFormat | undefined
   readonly crc32: Crc32
   /** Size of the filter, in bits per key. */
   readonly bitsPerKey: number
@@ -86,6 +90,7 @@ const sortKeyBytesMax = 4 + StorageLimits.storedKeyBytesMax
 
 export class TableWriter {
   readonly #options: TableWriterOptions
+  readonly #format: TableFormat
   readonly #memory: BufferAllocator
   readonly #hash = new KeyHash(filterSeed)
   readonly #rangeFilter = new RangeFilterBuilder((low, high) => this.#addHash(low, high))
@@ -100,6 +105,8 @@ export class TableWriter {
 
   // The open block.
   #blockRecords = 0
+  /** Size of its header and outline, and of its records. */
+  #payloadOffset = blockHeaderBytes
   #payload = 0
   #offsets = new Uint16Array(blockBytesWanted / recordHeaderBytes)
   /** Offset in the portion of the last added record. */
@@ -137,12 +144,13 @@ export class TableWriter {
 
   constructor(options: TableWriterOptions) {
     this.#options = options
+    this.#format = options.format ?? 8
     this.#memory = options.memory ?? plainAllocator
     this.#u8 = this.#memory.allocate(portionBytes + sharedBlockBytesMax)
     this.#i32 = new Int32Array(this.#u8.buffer)
     this.#separators = this.#memory.allocate(1 << 16)
     this.#index = new WordBuffer(this.#memory, 1 << 14)
-    this.#u8.set(tableHeadOf(options.tableId))
+    this.#u8.set(tableHeadOf(options.tableId, this.#format))
     this.#written = options.storedBytesOf === undefined ? (options.start?.offset ?? 0) : tableHeadBytes
     if (this.#written === 0) this.#portion = tableHeadBytes
     this.#leafIndex =
@@ -176,12 +184,12 @@ export class TableWriter {
     const keyStart = at + recordHeaderBytes
     const keyBytes = keyBytesAt(u8, at)
     const bucketId = bucketIdAt(i32, at)
-    if (this.#blockRecords === 0) this.#beginBlock(bytes, bucketId, u8, keyStart, keyBytes)
+    if (this.#blockRecords === 0) this.#beginBlock(u8, i32, at)
     else {
       const order = compareRecordKey(this.#u8, this.#i32, this.#last, bucketId, u8, keyStart, keyBytes)
       assert(order < 0, 'Records of a table must come in order')
     }
-    const to = this.#portion + blockHeaderBytes + this.#payload
+    const to = this.#portion + this.#payloadOffset + this.#payload
     copyWords(i32, at >>> 2, this.#i32, to >>> 2, bytes >>> 2)
     this.#offsets[this.#blockRecords++] = this.#payload >>> 2
     this.#payload += bytes
@@ -294,7 +302,7 @@ export class TableWriter {
   }
 
   #blockBytes(payload: number, records: number): number {
-    return blockHeaderBytes + payload + blockOffsetBytes(records)
+    return this.#payloadOffset + payload + blockOffsetBytes(records)
   }
 
   #beginPartition(partition: number): void {
@@ -312,10 +320,18 @@ export class TableWriter {
     this.#separatorEnds = []
   }
 
-  #beginBlock(bytes: number, bucketId: number, u8: Uint8Array, keyStart: number, keyBytes: number): void {
+  /** Begins a block for the record at `at`. */
+  #beginBlock(u8: Uint8Array, i32: Int32Array, at: number): void {
+    const bytes = sizeAt(i32, at)
+    const isLarge = this.#format > 8 && !fitsBlock(this.#blockBytes(bytes, 1), 1)
+    // A longer outline would save lists less than it costs on disk.
+    const outline = isLarge ? encodeOutline(u8, i32, at, bytes / 2) : undefined
+    if (outline !== undefined) this.#payloadOffset += outline.length + 4
     this.#ensureCapacity(this.#portion + this.#blockBytes(bytes, 1))
+    if (outline !== undefined) this.#u8.set(outline, this.#portion + blockHeaderBytes)
     const isFirst = this.#blocks === this.#partitionBlock
-    this.#separatorEnds.push(isFirst ? 0 : this.#addSeparator(bucketId, u8, keyStart, keyBytes))
+    const keyStart = at + recordHeaderBytes
+    this.#separatorEnds.push(isFirst ? 0 : this.#addSeparator(bucketIdAt(i32, at), u8, keyStart, keyBytesAt(u8, at)))
   }
 
   /**
@@ -354,6 +370,7 @@ export class TableWriter {
     this.#blocks++
     this.#partitionBytes[this.#partition - this.#firstPartition]! += bytes
     this.#blockRecords = 0
+    this.#payloadOffset = blockHeaderBytes
     this.#payload = 0
     if (storedBytesOf !== undefined) {
       this.#written += bytes
@@ -367,32 +384,32 @@ export class TableWriter {
   /** Completes the open block in the portion, and returns its size. */
   #encodeBlock(): number {
     const start = this.#portion
-    const partition = this.#partition
+    const payloadStart = start + this.#payloadOffset
+    const hasOutline = this.#payloadOffset > blockHeaderBytes
     const rawPayload = this.#payload + blockOffsetBytes(this.#blockRecords)
-    let at = start + blockHeaderBytes + this.#payload
-    this.#i32[(start + blockHeaderBytes + rawPayload - 4) >>> 2] = 0
+    let at = payloadStart + this.#payload
+    this.#i32[(payloadStart + rawPayload - 4) >>> 2] = 0
     for (let index = 0; index < this.#blockRecords; index++) {
       this.#u8[at++] = this.#offsets[index]!
       this.#u8[at++] = this.#offsets[index]! >>> 8
     }
     let rawBytes = 0
     let payload = rawPayload
-    const packed = this.#options.codec?.compress(
-      this.#u8.subarray(start + blockHeaderBytes, start + blockHeaderBytes + rawPayload),
-    )
+    const packed = this.#options.codec?.compress(this.#u8.subarray(payloadStart, payloadStart + rawPayload))
     if (packed !== undefined && packed.length <= rawPayload - rawPayload / 8) {
       rawBytes = rawPayload
       payload = pad4(packed.length)
-      this.#i32[(start + blockHeaderBytes + payload - 4) >>> 2] = 0
-      this.#u8.set(packed, start + blockHeaderBytes)
+      this.#i32[(payloadStart + payload - 4) >>> 2] = 0
+      this.#u8.set(packed, payloadStart)
     }
-    const bytes = blockHeaderBytes + payload
+    const bytes = this.#payloadOffset + payload
     const word = start >>> 2
     this.#i32[word + 1] = bytes
     this.#i32[word + 2] = rawBytes
-    this.#i32[word + 3] = this.#blockRecords | (partition << 16)
+    this.#i32[word + 3] = this.#blockRecords | (hasOutline ? outlineFlag : 0) | (this.#partition << 16)
     this.#i32[word + 4] = this.#options.tableId.low
     this.#i32[word + 5] = (this.#options.start?.block ?? 0) + this.#blocks
+    if (hasOutline) this.#i32[(payloadStart - 4) >>> 2] = this.#options.crc32(this.#u8, start + 4, payloadStart - 4)
     this.#i32[word] = this.#options.crc32(this.#u8, start + 4, start + bytes)
     return bytes
   }
@@ -494,7 +511,7 @@ export class TableWriter {
     const bytes = Math.ceil((heapWord * 4 + heap.length) / 64) * 64
     const meta = this.#memory.allocate(bytes).fill(0)
     const words = new Int32Array(meta.buffer)
-    words[MetaWord.magic] = metaMagic
+    words[MetaWord.magic] = metaMagics[this.#format]
     words[MetaWord.bytes] = bytes
     words[MetaWord.tableIdLow] = tableId.low
     words[MetaWord.tableIdHigh] = tableId.high
@@ -553,7 +570,7 @@ export class TableWriter {
     words[2] = metaOffset
     words[3] = Math.floor(metaOffset / 0x1_0000_0000)
     words[4] = metaBytes
-    words[5] = tableFormatVersion
+    words[5] = this.#format
     words[6] = tableId.low
     words[7] = tableId.high
     words[1] = crc32(foot, 8, tableFootBytes)

@@ -1,6 +1,7 @@
 /**
  * An SSTable is an immutable file of records (record.ts), sorted by (partition, bucket id, key
- * bytes). Each key occurs once. Numbers are little-endian.
+ * bytes). Each key occurs once. Numbers are little-endian. This is format 9. Format 8 differs only
+ * in that it has no outlines, and the magic 'SWM1' in its meta.
  *
  *   file    head | blocks | leaf blocks (leaf-index.ts) | meta | foot
  *
@@ -11,13 +12,17 @@
  *      0 u32 crc32 of [4, blockBytes)
  *      4 u32 blockBytes      as stored
  *      8 u32 rawBytes        payload length before zstd compression; 0: not compressed
- *     12 u16 records         14 u16 partition
+ *     12 u16 records, plus 0x8000 if the block has an outline   14 u16 partition
  *     16 u32 table id, low   20 u32 number of the block in the table: detects a misplaced block
  *     24 payload: the records, then for each record u16 (its offset in the payload / 4), zeros to 4
  *
+ *   The block of one larger record has its outline (../../record-outline.ts) before the payload, so
+ *   that a list of keys reads only the block's beginning. A lookup reads the block as a whole:
+ *     24 outline, never compressed | u32 crc32 from byte 4 to the outline's end | payload
+ *
  *   meta: loaded into memory unchanged; starts at a multiple of 4; a multiple of 64 long;
  *   its words have 4 bytes:
- *      0 magic 'SWM1'        1 crc32 of bytes [8, metaBytes)   2 metaBytes     3 dots
+ *      0 magic 'SWM2'        1 crc32 of bytes [8, metaBytes)   2 metaBytes     3 dots
  *      4, 5 table id         6 firstPartition                  7 partitions
  *      8 blocks              9 filterLines                    10 filterProbes  11 actors
  *     12 directory          13 index                          14 heap          15 heapBytes
@@ -62,9 +67,11 @@ import { idOf } from '../../../../base/ids.ts'
 import type { Crc32 } from '../../../../env.ts'
 import { keyBytesAt, recordHeaderBytes, sizeAt } from '../../record.ts'
 
-export const tableFormatVersion = 8
+/** The formats that this program reads and writes. */
+export type TableFormat = 8 | 9
+export const tableFormatVersion = 9
 const tableMagic = 0x31545753
-export const metaMagic = 0x314d5753
+export const metaMagics = { 8: 0x314d5753, 9: 0x324d5753 } as const
 export const footMagic = 0x31465753
 export const tableHeadBytes = 32
 export const tableFootBytes = 32
@@ -77,6 +84,7 @@ export const blockBytesWanted = 2048
  */
 export const sharedBlockBytesMax = 8192
 const blockRecordsWanted = 4
+export const outlineFlag = 0x8000
 /** A `length` in the index of at least this value encodes a heap offset: `length - longSeparator`. */
 export const longSeparator = 16
 /** Maximum size of a table: the index stores file offsets as u32 counts of 4 bytes. */
@@ -124,9 +132,16 @@ export const indexEntryWords = 4
 /** Unique id of a table, two u32. It is never reused. */
 export type TableId = { readonly low: number; readonly high: number }
 
+/** Returns the format in which new tables are written while a cluster version is active. */
+export const tableFormatIn = (clusterVersion: number): TableFormat => (clusterVersion >= 3 ? 9 : 8)
+
+/** Returns the format of the table whose meta starts at word `base`. */
+export const formatOfMeta = (i32: Int32Array, base = 0): TableFormat =>
+  i32[base + MetaWord.magic] === metaMagics[9] ? 9 : 8
+
 /** Returns the first `tableHeadBytes` of a table's file. */
-export function tableHeadOf({ low, high }: TableId): Uint8Array {
-  return new Uint8Array(Int32Array.of(tableMagic, tableFormatVersion, low, high, 0, 0, 0, 0).buffer)
+export function tableHeadOf({ low, high }: TableId, format: TableFormat): Uint8Array {
+  return new Uint8Array(Int32Array.of(tableMagic, format, low, high, 0, 0, 0, 0).buffer)
 }
 
 /** Returns a byte of the sort key of (bucketId, key): the bucket id in big-endian order, then the key. */
@@ -194,14 +209,56 @@ export function isBlock(
   number: number,
   crc32: Crc32,
 ): boolean {
-  if (bytes < blockHeaderBytes + 4) return false
+  return (
+    isInPlace(i32, start, bytes, tableIdLow, number) && i32[start >>> 2]! >>> 0 === crc32(u8, start + 4, start + bytes)
+  )
+}
+
+/** Like `isBlock`, but checks only the header and the outline, which the block must have. */
+export function isBlockOutline(
+  u8: Uint8Array,
+  i32: Int32Array,
+  start: number,
+  bytes: number,
+  tableIdLow: number,
+  number: number,
+  crc32: Crc32,
+): boolean {
+  if (!isInPlace(i32, start, bytes, tableIdLow, number)) return false
+  const outline = start + blockHeaderBytes
+  const end = outline + sizeAt(i32, outline)
+  return (
+    outline + recordHeaderBytes + keyBytesAt(u8, outline) <= end && i32[end >>> 2]! >>> 0 === crc32(u8, start + 4, end)
+  )
+}
+
+function isInPlace(i32: Int32Array, start: number, bytes: number, tableIdLow: number, number: number): boolean {
   const word = start >>> 2
   return (
+    bytes >= blockPayloadOffset(i32, start) + 4 &&
     i32[word + 1] === bytes &&
     i32[word + 4] === (tableIdLow | 0) &&
-    i32[word + 5] === number &&
-    i32[word]! >>> 0 === crc32(u8, start + 4, start + bytes)
+    i32[word + 5] === number
   )
+}
+
+export const hasOutline = (i32: Int32Array, start: number): boolean => (i32[(start >>> 2) + 3]! & outlineFlag) !== 0
+
+/** Returns the size of all that a block has before its payload. */
+export function blockPayloadOffset(i32: Int32Array, start: number): number {
+  return hasOutline(i32, start) ? blockHeaderBytes + sizeAt(i32, start + blockHeaderBytes) + 4 : blockHeaderBytes
+}
+
+/** Returns how much of a block of `bytes` a reader of outlines needs. The block need not be checked. */
+export function bytesThroughOutline(i32: Int32Array, start: number, bytes: number): number {
+  return hasOutline(i32, start) ? Math.min(bytes, pad4(blockPayloadOffset(i32, start))) : bytes
+}
+
+/** Makes a block's header that of a copy which has only an uncompressed payload of `payloadBytes`. */
+export function setPlainPayload(i32: Int32Array, payloadBytes: number): void {
+  i32[1] = blockHeaderBytes + payloadBytes
+  i32[2] = 0
+  i32[3]! &= ~outlineFlag
 }
 
 /** Whether `records` records may share a block of `bytes`. */
@@ -210,7 +267,7 @@ export function fitsBlock(bytes: number, records: number): boolean {
 }
 
 export function blockRecords(i32: Int32Array, start: number): number {
-  return i32[(start >>> 2) + 3]! & 0xffff
+  return i32[(start >>> 2) + 3]! & (outlineFlag - 1)
 }
 
 export function blockPartition(i32: Int32Array, start: number): number {

@@ -5,26 +5,16 @@
  * there too.
  */
 
-import { type PooledBuffer, returnBuffer } from '../../../../base/memory/buffer-pool.ts'
 import type { DiskFile } from '../../../../env.ts'
+import { copyWith, type FetchedBlocks, releaseFetched } from './fetched-blocks.ts'
 import type { ReadPolicy } from './inline-read-policy.ts'
-
-/** Blocks [first, end) of a table. `u8` is a copy of the file from `offset` on. */
-export type FetchedBlocks = {
-  readonly first: number
-  readonly end: number
-  readonly offset: number
-  readonly u8: Uint8Array
-  /** The memory of `u8`. */
-  readonly buffer: PooledBuffer
-}
 
 /** Fetched blocks by table id. Undefined: the read failed, and a direct read will report the error. */
 export type FetchedPage = ReadonlyMap<string, FetchedBlocks | undefined>
 
 /** Returns the memory of a page to the pool. The page must not be used afterwards. */
 export function releasePage(page: FetchedPage): void {
-  for (const blocks of page.values()) if (blocks !== undefined) returnBuffer(blocks.buffer)
+  for (const blocks of page.values()) if (blocks !== undefined) releaseFetched(blocks)
 }
 
 const nothing: FetchedPage = new Map()
@@ -49,7 +39,8 @@ export class PageReads {
    */
   reach(tableId: string, block: number, end: number): number {
     const blocks = this.#fetched.get(tableId)
-    if (blocks !== undefined && block >= blocks.first && block < blocks.end) return Math.min(end, blocks.end)
+    if (blocks !== undefined && block >= blocks.firstBlock && block < blocks.endBlock)
+      return Math.min(end, blocks.endBlock)
     const isUnreadable = blocks === undefined && this.#fetched.has(tableId)
     if (isUnreadable || this.#readPolicy === undefined || this.#readPolicy.mayWait()) return end
     this.isCut = true
@@ -62,9 +53,9 @@ export class PageReads {
     return {
       path: file.path,
       readNow: (buffer, start, end, at) => {
-        const from = blocks === undefined ? -1 : at - blocks.offset
-        if (from >= 0 && from < blocks!.u8.length) {
-          buffer.set(blocks!.u8.subarray(from, from + end - start), start)
+        const copy = blocks && copyWith(blocks.copies, at, end - start)
+        if (copy !== undefined) {
+          buffer.set(copy.buffer.u8.subarray(at - copy.offset, at - copy.offset + end - start), start)
           return end - start
         }
         const startMs = this.#readPolicy?.begin() ?? 0

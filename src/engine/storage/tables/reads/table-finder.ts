@@ -27,11 +27,13 @@ import {
   type BlockCodec,
   blockBytesAt,
   blockHeaderBytes,
+  blockPayloadOffset,
   blockRawBytes,
   blockRecords,
   compareRecordKey,
   findInBlock,
   isBlock,
+  setPlainPayload,
   sharedBlockBytesMax,
 } from '../format/sstable.ts'
 import { decompressBlock } from '../format/sstable-iterator.ts'
@@ -474,21 +476,19 @@ export class TableFinder {
   ): boolean {
     const words = this.#words
     const rawBytes = blockRawBytes(words, 0)
-    const bytes = words[1]!
-    let start = blockHeaderBytes
-    let end = bytes
+    let start = blockPayloadOffset(words, 0)
+    let end = blockBytesAt(words, 0)
     this.u8 = this.#buffer
     this.i32 = words
     if (rawBytes > 0) {
       const path = `table of handle ${this.#slots[slot + SlotWord.handle]}`
-      this.u8 = decompressBlock(this.#buffer, 0, bytes, rawBytes, this.#options.codec, path)
+      this.u8 = decompressBlock(this.#buffer, words, 0, this.#options.codec, path)
       this.i32 = new Int32Array(this.u8.buffer)
       start = 0
       end = rawBytes
-      // The cache holds blocks uncompressed.
-      words[1] = blockHeaderBytes + rawBytes
-      words[2] = 0
     }
+    // The cache holds blocks uncompressed, and without outlines.
+    setPlainPayload(words, end - start)
     const opening = this.#slots[slot + SlotWord.opening]!
     const headWords = blockHeaderBytes >>> 2
     const payloadWords = (end - start) >>> 2

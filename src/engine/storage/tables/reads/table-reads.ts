@@ -5,20 +5,34 @@
 
 import type { KeyHash } from '../../../../base/hashing/key-hash.ts'
 import type { BufferAllocator } from '../../../../base/memory/buffer-allocator.ts'
-import { takeBuffer } from '../../../../base/memory/buffer-pool.ts'
 import type { ActorId } from '../../../../model/versions/version-set.ts'
 import type { LogActors } from '../../log/log-actors.ts'
 import type { StorageTools } from '../flush.ts'
 import { type KeyBounds, RangeProbe } from '../format/range-filter.ts'
 import { blockBytesWanted, MetaWord } from '../format/sstable.ts'
 import type { TableIteratorOptions } from '../format/sstable-iterator.ts'
-import { blockOffset, findBlock, firstBlockOf, metaMayContain, separatorOf } from '../format/sstable-meta.ts'
+import {
+  blockOffset,
+  findBlock,
+  firstBlockOf,
+  firstReadBytes,
+  metaMayContain,
+  separatorOf,
+} from '../format/sstable-meta.ts'
 import { isJoined, pieceMayContain } from '../format/table-journal.ts'
 import type { TableHealth } from '../table-health.ts'
 import type { TableManifest } from '../table-manifest.ts'
+import {
+  type BlockRange,
+  type FetchedBlocks,
+  fetchBlocks,
+  firstBlocksOf,
+  pageBlocksMin,
+  pageBytes,
+} from './fetched-blocks.ts'
 import type { ReadPolicy } from './inline-read-policy.ts'
 import type { MergeInput } from './merging-iterator.ts'
-import { type FetchedBlocks, type FetchedPage, PageReads } from './page-reads.ts'
+import { type FetchedPage, PageReads } from './page-reads.ts'
 import { damagedTable, type TableFinder } from './table-finder.ts'
 import { SeekingSource } from './table-sources.ts'
 import type { OpenTable, TableView } from './table-view.ts'
@@ -39,6 +53,8 @@ type ReadExtent = {
   readonly isReverse?: boolean
   /** The read needs only these keys of the bucket. Tables and blocks without them are skipped. */
   readonly bounds?: KeyBounds
+  /** The outlines of large records are enough (../../record-outline.ts). */
+  readonly outlines?: boolean | undefined
 }
 
 export type FetchExtent = ReadExtent & {
@@ -60,14 +76,6 @@ export type SourceOptions = ReadExtent & {
 
 /** Bytes that a list reads from a table at a time: at first, and at most. */
 const listPortionBytes = { first: 16 * 1024, max: 128 * 1024 } as const
-/**
- * On a slow disk, a list page prefetches from each table as much as it can take, within
- * `pageBytes`, but at least three blocks. To make progress it needs three records: the cursor's
- * key, the first result, and the next record, which shows that the result is final. Each may be in
- * a different block.
- */
-const pageBytes = { min: 128 * 1024, max: 1024 * 1024 } as const
-const pageBlocksMin = 3
 
 export class TableReads {
   readonly #tables: ReadTables
@@ -138,20 +146,14 @@ export class TableReads {
       parts.push({ tableId, table, meta, needed, page: blocksOfPage(meta, needed, extent) })
     }
     for (const { tableId, table, meta, needed, page } of parts) {
-      const { firstBlock: first, endBlock: blocksEnd } = blocksBeforeEnd(meta, page, partition, parts, extent)
-      const offset = blockOffset(meta, 0, first)
-      const bytes = blockOffset(meta, 0, blocksEnd) - offset
-      const buffer = takeBuffer(bytes)
-      const u8 = buffer.u8.subarray(0, bytes)
-      size.bytes += u8.length
-      size.isComplete &&= first === needed.firstBlock && blocksEnd === needed.endBlock
+      const blocks = blocksBeforeEnd(meta, page, partition, parts, extent)
+      size.isComplete &&= blocks.firstBlock === needed.firstBlock && blocks.endBlock === needed.endBlock
       left++
       table.reads++
       this.#tables.view.countSlowRead()
-      table.file!.read(u8, 0, u8.length, offset, (error, read) => {
+      size.bytes += fetchBlocks(table.file!, meta, blocks, extent, (result) => {
         table.reads--
-        const isComplete = error === undefined && read === u8.length
-        fetched.set(tableId, isComplete ? { first, end: blocksEnd, offset, u8, buffer } : undefined)
+        fetched.set(tableId, result)
         end()
       })
     }
@@ -166,7 +168,7 @@ export class TableReads {
    * @throws TABLE_CORRUPT, DISK_FAILED, both from here and from the sources
    */
   sourcesOf(partition: number, bucketId: number, key: Uint8Array, options: SourceOptions = {}): MergeInput[] {
-    const { reads, memory, isReverse = false } = options
+    const { reads, memory, outlines, isReverse = false } = options
     const { manifest, open, crc32, codec, health, actors } = this.#tables
     const probe = options.bounds && new RangeProbe(bucketId, options.bounds)
     const inputs: MergeInput[] = []
@@ -185,6 +187,7 @@ export class TableReads {
         endPartition: partition + 1,
         firstBlock,
         endBlock,
+        outlines,
         // A portion reads ahead, which is the wrong direction for a reverse list.
         portionBytes: isReverse ? blockBytesWanted : listPortionBytes.first,
         portionBytesMax: isReverse ? undefined : listPortionBytes.max,
@@ -238,9 +241,6 @@ function isNeeded(meta: Int32Array, partition: number, probe: RangeProbe | undef
   return hasBlocks(meta, partition) && (probe === undefined || probe.mayBeIn(meta, partition))
 }
 
-/** The blocks [firstBlock, endBlock) of a table. */
-type BlockRange = { readonly firstBlock: number; readonly endBlock: number }
-
 /**
  * Returns the blocks that a read from (bucketId, key) on may need, at least one. The table must
  * have records of the partition.
@@ -267,19 +267,21 @@ function blocksOfRead(
 function blocksOfPage(
   meta: Int32Array,
   needed: BlockRange,
-  { isReverse, records = Infinity, bytes = 0 }: FetchExtent,
+  { isReverse, records = Infinity, bytes = 0, outlines = false }: FetchExtent,
 ): BlockRange {
   const bytesMax = Math.min(pageBytes.max, Math.max(pageBytes.min, bytes))
   // One more, because the page may start at the end of a block.
   const blocksMax = 1 + Math.ceil((records * meta[MetaWord.blocks]!) / meta[MetaWord.records]!)
-  const fits = (first: number, end: number): boolean =>
-    end - first <= pageBlocksMin ||
-    (end - first <= blocksMax && blockOffset(meta, 0, end) - blockOffset(meta, 0, first) <= bytesMax)
-  let first = isReverse === true ? needed.endBlock - 1 : needed.firstBlock
-  let end = first + 1
-  while (first > needed.firstBlock && fits(first - 1, end)) first--
-  while (end < needed.endBlock && fits(first, end + 1)) end++
-  return { firstBlock: first, endBlock: end }
+  let blocks = 0
+  for (let sum = 0; blocks < needed.endBlock - needed.firstBlock; blocks++) {
+    sum += firstReadBytes(
+      meta,
+      isReverse === true ? needed.endBlock - 1 - blocks : needed.firstBlock + blocks,
+      outlines,
+    )
+    if (blocks >= pageBlocksMin && (blocks >= blocksMax || sum > bytesMax)) break
+  }
+  return firstBlocksOf(needed, blocks, isReverse)
 }
 
 /** The blocks of a table that a read needs, and those that its next page may fetch. */
@@ -308,9 +310,7 @@ function blocksBeforeEnd(
     const reached = 2 + (isReverse === true ? page.endBlock - 1 - last : last - page.firstBlock)
     blocks = Math.min(blocks, Math.max(pageBlocksMin, reached))
   }
-  return isReverse === true
-    ? { firstBlock: page.endBlock - blocks, endBlock: page.endBlock }
-    : { firstBlock: page.firstBlock, endBlock: page.firstBlock + blocks }
+  return firstBlocksOf(page, blocks, isReverse)
 }
 
 /** Maps a table's actor indices to the shard's. Undefined if they are the same. */

@@ -40,6 +40,7 @@ for (const failingPath of paths) {
       directory: 'tables',
       // Each partition gets a table.
       tableBytesWanted: 1,
+      format: 9,
       bitsPerKey: 10,
       nowMs: 0,
       graceMs: 0,

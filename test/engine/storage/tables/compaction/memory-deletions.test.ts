@@ -57,6 +57,7 @@ test('compact() drops exactly the keys that are deleted in memory (slow)', () =>
       outputs: [{ path: 'tables/new', tableId }],
       directory: 'tables',
       tableBytesWanted: 1 << 25,
+      format: 9,
       bitsPerKey: 10,
       nowMs: 0,
       graceMs: 0,
