@@ -7,6 +7,7 @@
 import { hostname } from 'node:os'
 import type { Config } from '../config.ts'
 import type { HostCatalog } from '../os/catalog.ts'
+import { DeviceDisk } from '../os/disk/device-disk.ts'
 import type { HostDisk } from '../os/disk/disk.ts'
 import {
   loadActor,
@@ -67,8 +68,6 @@ export async function prepareDirectory(
   if (shortage !== undefined) logger.emit('memory.low', { reason: shortage })
   const logRow = await prepareLog(catalog, record, disk, config, salvage, logger)
   prepareTables(catalog, disk)
-  if (salvage) {
-    await salvageTables(catalog, disk, logRow.shards, logger)
-  }
+  if (salvage) await salvageTables(catalog, new DeviceDisk(disk.root), logRow.shards, logger)
   return { catalog, record, identity, actor, previousActor, logRow, wasInterrupted }
 }

@@ -71,7 +71,14 @@ type Meta = {
 export function checkCatalogFile(directory: string): void {
   const path = join(directory, catalogFileName)
   if (!existsSync(path)) throw damaged(path, 'it is missing')
-  const bytes = readFileSync(path)
+  checkCatalogBytes(readFileSync(path), path)
+}
+
+/** Gets the key and the stored bytes of a row. */
+type RowVisitor = (key: Buffer, row: Buffer) => void
+
+/** Checks the content of a data file, and passes each row to `visit`. @throws CATALOG_CORRUPT */
+export function checkCatalogBytes(bytes: Buffer, path: string, visit?: RowVisitor): void {
   const first = readMeta(bytes, 0, path)
   const { pageBytes } = first
   const second = readMeta(bytes, pageBytes, path)
@@ -82,7 +89,7 @@ export function checkCatalogFile(directory: string): void {
   const isTrue = [first, second].every((meta) => hasOwnRoots(bytes, meta))
   if (!isConsecutive || !isTrue) throw damaged(path, 'the transaction numbers of its meta pages are wrong')
   const newest = first.transaction >= second.transaction ? first : second
-  const walk = new TreeWalk(bytes, pageBytes, path)
+  const walk = new TreeWalk(bytes, pageBytes, path, visit)
   for (const tree of newest.trees) walk.check(tree)
   if (newest.lastPage < walk.highestPage || newest.lastPage * pageBytes > bytes.length + bytesBehindMax) {
     throw damaged(path, `its last page number, ${newest.lastPage}, is invalid`)
@@ -153,6 +160,7 @@ class TreeWalk {
   readonly #bytes: Buffer
   readonly #pageBytes: number
   readonly #path: string
+  readonly #visit: RowVisitor | undefined
   readonly #reached = new Set<number>([0, 1])
   #entries = 0
   #hasOrderedBytes = true
@@ -160,7 +168,8 @@ class TreeWalk {
   #lastKey: Buffer | undefined
   #isBound = false
 
-  constructor(bytes: Buffer, pageBytes: number, path: string) {
+  constructor(bytes: Buffer, pageBytes: number, path: string, visit: RowVisitor | undefined) {
+    this.#visit = visit
     this.#bytes = bytes
     this.#pageBytes = pageBytes
     this.#path = path
@@ -217,7 +226,9 @@ class TreeWalk {
         this.#checkPage(this.#bytes.readUInt32LE(node) + this.#bytes.readUInt16LE(node + 4) * 2 ** 32, levels - 1)
       } else {
         this.#checkOrder(page, key, 'leaf')
-        this.#checkLeaf(page, node, end)
+        const value = this.#checkLeaf(page, node, end)
+        // The other tree lists free pages.
+        if (this.#hasOrderedBytes) this.#visit?.(key, value)
       }
     }
   }
@@ -232,7 +243,8 @@ class TreeWalk {
     this.#isBound = kind === 'branch'
   }
 
-  #checkLeaf(page: number, node: number, end: number): void {
+  /** Returns the value of an entry. */
+  #checkLeaf(page: number, node: number, end: number): Buffer {
     this.#entries++
     const flags = this.#bytes.readUInt16LE(node + 4)
     const valueBytes = this.#bytes.readUInt32LE(node)
@@ -241,11 +253,12 @@ class TreeWalk {
     if ((flags !== 0 && flags !== inOverflowPages) || value + heldBytes > end) {
       throw damaged(this.#path, `page ${page} has a value out of bounds`)
     }
-    if (flags !== inOverflowPages) return
+    if (flags !== inOverflowPages) return this.#bytes.subarray(value, value + valueBytes)
     const pages = Math.ceil((pageHeaderBytes + valueBytes) / this.#pageBytes)
     const first = u64At(this.#bytes, value)
     const start = this.#startOf(first, pages, overflowFlag)
     if (this.#bytes.readUInt32LE(start + 20) < pages)
       throw damaged(this.#path, `page ${first} is too short for its value`)
+    return this.#bytes.subarray(start + pageHeaderBytes, start + pageHeaderBytes + valueBytes)
   }
 }

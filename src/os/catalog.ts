@@ -246,16 +246,17 @@ export class HostCatalog implements Catalog {
   #get(key: string): Uint8Array | undefined {
     assert(!this.#isClosed, 'A closed catalog must not be read')
     const row = this.#rows.get(key)
-    return row === undefined ? undefined : this.#unseal(key, row)
+    return row === undefined ? undefined : unseal(this.#directory, key, row)
   }
+}
 
-  #unseal(key: string, row: Buffer): Uint8Array {
-    const value = new Uint8Array(row.subarray(checksumBytes))
-    if (row.length < checksumBytes || row.readUInt32LE(0) !== checksumOf(key, value)) {
-      throw corrupt(this.#directory, `the checksum of row "${key}" is wrong; restore a backup`)
-    }
-    return value
+/** Returns the value of a stored row of the catalog in `directory`. @throws CATALOG_CORRUPT */
+export function unseal(directory: string, key: string, row: Buffer): Uint8Array {
+  const value = new Uint8Array(row.subarray(checksumBytes))
+  if (row.length < checksumBytes || row.readUInt32LE(0) !== checksumOf(key, value)) {
+    throw corrupt(directory, `the checksum of row "${key}" is wrong; restore a backup`)
   }
+  return value
 }
 
 function checkKey(key: string): void {

@@ -118,7 +118,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'checks backups in the page cache',
-    patch: { file: 'src/cli/backup/device-stream.ts', find: 'constants.O_DIRECT !== undefined', replace: 'false' },
+    patch: { file: 'src/cli/backup/device-stream.ts', find: 'directFlags !== undefined', replace: 'false' },
     test: manyNights('a backup that has succeeded restores what the store held'),
   },
   {

@@ -14,7 +14,7 @@
  * the mounts, the loop devices and the image's space, even after a SIGKILL.
  */
 import { execFileSync, spawnSync } from 'node:child_process'
-import { readdirSync, readFileSync, rmSync } from 'node:fs'
+import { closeSync, openSync, readdirSync, readFileSync, readSync, rmSync, writeSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { lacksProgram, lacksWrapper, type SkipReason } from './facilities.ts'
 import { temporaryDirectory } from './temporary-directory.ts'
@@ -87,6 +87,19 @@ export class LoopDisks implements AsyncDisposable {
   /** Returns the path of a disk for this process. It does not work once its links are resolved. */
   outsidePathOf(name: string): string {
     return `/proc/${this.#holder.pid}/root${this.pathOf(name)}`
+  }
+
+  /** Flips a bit of a file on the device, but not in the page cache. `file` is below `outsidePathOf(name)`. */
+  flipOnDevice(name: string, file: string, at: number): void {
+    const extents = execFileSync('xfs_io', ['-r', '-c', 'fsync', '-c', 'fiemap', file], { env, encoding: 'utf8' })
+    const sectors = [...extents.matchAll(/\[(\d+)\.\.(\d+)\]: (\d+)/g)].map((match) => match.slice(1).map(Number))
+    const [first, , onDevice] = sectors.find(([, last]) => at < 512 * (last! + 1))!
+    const position = 512 * (onDevice! - first!) + at
+    const image = openSync(join(this.outsidePathOf('outer'), `${name}.img`), 'r+')
+    const byte = new Uint8Array(1)
+    readSync(image, byte, 0, 1, position)
+    writeSync(image, Uint8Array.of(byte[0]! ^ 1), 0, 1, position)
+    closeSync(image)
   }
 
   /** Cuts the power of all disks at the same moment. */

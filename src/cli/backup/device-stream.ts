@@ -1,21 +1,11 @@
-/**
- * Reads a file from its device, as `dd iflag=direct` does. The page cache may keep a backup for
- * weeks, so a check that read the cache would not see a bit that has flipped on the disk.
- */
-import { constants, createReadStream, statSync } from 'node:fs'
+/** Streams a backup's file from its device. os/disk/device-disk.ts gives the reason and the rules. */
+import { createReadStream, statSync } from 'node:fs'
 import { open } from 'node:fs/promises'
 import { Readable } from 'node:stream'
-
-/** A direct read must cover whole blocks of the device. This is a multiple of every common block size. */
-const blockBytes = 64 * 1024
-/** The kernel does not read ahead of a direct read, so reads grow to this size. */
-const chunkBytesMax = 16 * blockBytes
+import { blockBytes, chunkBytesMax, directFlags, isRefusal, newAlignedBuffer } from '../../os/disk/device-disk.ts'
 
 /** One buffer for each read that was in progress at the same time. */
 const idleBuffers: Buffer[] = []
-
-/** A direct read needs aligned memory, and V8 gives a resizable buffer whole pages. */
-const newAlignedBuffer = (): Buffer => Buffer.from(new ArrayBuffer(chunkBytesMax, { maxByteLength: chunkBytesMax }))
 
 /** Returns the bytes of a file from `start` on. Uses the cache only if the file system has no direct reads. */
 export function deviceStream(file: string, start = 0): Readable {
@@ -24,9 +14,10 @@ export function deviceStream(file: string, start = 0): Readable {
 
 async function* chunksOf(file: string, start: number): AsyncGenerator<Buffer, void> {
   let position = start
-  if (constants.O_DIRECT !== undefined && statSync(file).isFile()) {
+  if (directFlags !== undefined && statSync(file).isFile()) {
     try {
-      await using handle = await open(file, constants.O_RDONLY | constants.O_DIRECT)
+      await using handle = await open(file, directFlags)
+      // The kernel does not read ahead of a direct read, so the reads grow.
       for (let length = blockBytes; ; length = Math.min(4 * length, chunkBytesMax)) {
         const skipped = position % blockBytes
         const buffer = idleBuffers.pop() ?? newAlignedBuffer()
@@ -38,8 +29,7 @@ async function* chunksOf(file: string, start: number): AsyncGenerator<Buffer, vo
         yield chunk
       }
     } catch (error) {
-      // Some file systems refuse the flag, and others the read.
-      if (!['EINVAL', 'ENOTSUP'].includes(Object(error).code)) throw error
+      if (!isRefusal(error)) throw error
     }
   }
   // A named pipe cannot seek, not even to its start.

@@ -1,9 +1,11 @@
 /**
  * The part of `doctor` that reads all logs of a data directory, with one verdict per shard, and
- * checks the metadata of its tables.
+ * checks its catalog and the metadata of its tables.
  */
+import { join } from 'node:path'
 import { checkTablesQuickly } from '../../node/data-directory/directory-check.ts'
 import { checkLogs } from '../../node/data-directory/log-check.ts'
+import { catalogDamageOf } from '../../os/catalog-check.ts'
 import { formatBytes, formatCount } from '../quantity.ts'
 import type { DeepCheck, Verdict } from './doctor-command.ts'
 
@@ -17,7 +19,9 @@ export const deepCheck: DeepCheck = async (directory) => {
     const torn = `${detail}; ${formatBytes(droppedBytes)} of a torn tail`
     return { check, state: 'ok', detail: `${torn} after the last recorded sync: the next start drops it` }
   })
-  return [...logs, await tablesVerdict(directory)]
+  const inCatalog = catalogDamageOf(join(directory, 'catalog'))
+  const catalog: Verdict[] = inCatalog ? [{ check: 'catalog', state: 'bad', detail: inCatalog.message }] : []
+  return [...catalog, ...logs, await tablesVerdict(directory)]
 }
 
 async function tablesVerdict(directory: string): Promise<Verdict> {

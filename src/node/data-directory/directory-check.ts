@@ -1,9 +1,10 @@
 /**
- * Checks all data in a data directory: every block of every table, and the logs if no node runs on
- * it. A running node pins its tables during the check. Its logs change too fast to be checked from
- * outside.
+ * Checks all data in a data directory, as its device has it: the catalog, every block of every
+ * table, and the logs if no node runs on it. A running node pins its tables during the check. Its
+ * logs change too fast to be checked from outside.
  */
 
+import { join } from 'node:path'
 import { reasonOf, SunwiseError } from '../../base/errors.ts'
 import { StorageLimits } from '../../config.ts'
 import { withFile } from '../../engine/storage/files.ts'
@@ -13,7 +14,8 @@ import { readTableMeta } from '../../engine/storage/tables/format/sstable-meta.t
 import { filesOf, journalBytesOf, readPieces } from '../../engine/storage/tables/format/table-journal.ts'
 import type { ManifestEntry } from '../../engine/storage/tables/table-manifest.ts'
 import type { TableStats } from '../../engine/storage/tables/table-stats.ts'
-import { HostDisk } from '../../os/disk/disk.ts'
+import { catalogDamageOf } from '../../os/catalog-check.ts'
+import { DeviceDisk } from '../../os/disk/device-disk.ts'
 import { nativeCrc32 } from '../../os/native-codecs.ts'
 import { checkLogsOf, type LogFinding } from './log-check.ts'
 import { type FileProgress, type PinnedFiles, pinFiles, tablesOf } from './pinned-files.ts'
@@ -40,7 +42,8 @@ export async function checkDirectory(
   const { source, isOffline, missingLogs } = opened
   const ends = source.shards.map(({ syncedEnd }) => syncedEnd)
   const inTables = await checkTables(source, onProgress, signal)
-  const findings = [...inTables.findings]
+  const inCatalog = catalogDamageOf(join(source.directory, 'catalog'))
+  const findings = [...(inCatalog === undefined ? [] : [`catalog: ${inCatalog.message}`]), ...inTables.findings]
   const logs = isOffline ? await checkLogsOf(source.directory, source.log, ends, missingLogs) : undefined
   for (const { shard, error } of logs ?? [])
     if (error !== undefined) findings.push(`log of shard ${shard}: ${error.message}`)
@@ -58,7 +61,7 @@ export async function checkTables(
   checkIntervalMs: number = StorageLimits.pinSilenceMs / 10,
 ): Promise<Omit<DirectoryCheck, 'logs'>> {
   await source.releaseLogs()
-  const disk = new HostDisk(source.directory)
+  const disk = new DeviceDisk(source.directory)
   const tables = tablesOf(source.shards)
   const entries = source.shards.flatMap((shard) => shard.rows)
   const bytesTotal = tables.reduce((sum, { fileBytes }) => sum + fileBytes, 0)
@@ -93,7 +96,7 @@ export async function checkTables(
  */
 export async function checkTablesQuickly(directory: string): Promise<{ tables: number; findings: readonly string[] }> {
   await using opened = await pinFiles(directory)
-  const disk = new HostDisk(opened.source.directory)
+  const disk = new DeviceDisk(opened.source.directory)
   const tables = tablesOf(opened.source.shards)
   const findings = tables.flatMap((stats) => {
     const path = tablePathOf(stats.tableId)
@@ -116,7 +119,7 @@ export async function checkTablesQuickly(directory: string): Promise<{ tables: n
 }
 
 function checkOne(
-  disk: HostDisk,
+  disk: DeviceDisk,
   stats: TableStats,
   entries: readonly ManifestEntry[],
   throttle: (bytes: number) => void,

@@ -1,12 +1,13 @@
 /**
- * Checks the commit logs of a data directory that no process holds, for `doctor`. Reads everything
- * and changes nothing.
+ * Checks the commit logs of a data directory that no process holds, for `verify` and `doctor`. Reads
+ * everything from the device, and changes nothing.
  */
 import { join } from 'node:path'
 import type { SunwiseError } from '../../base/errors.ts'
 import type { LogPosition } from '../../engine/storage/log/log-group.ts'
 import { readLog } from '../../engine/storage/log/log-recovery.ts'
 import { HostCatalog } from '../../os/catalog.ts'
+import { DeviceDisk } from '../../os/disk/device-disk.ts'
 import { HostDisk } from '../../os/disk/disk.ts'
 import { nativeCrc32 } from '../../os/native-codecs.ts'
 import { missingLogParts } from './data-directory.ts'
@@ -60,7 +61,7 @@ function checkLog(
   syncedEnd: LogPosition | undefined,
 ): Promise<LogFinding> {
   const directory = logDirectoryOf(generation, shard)
-  const options = { disk: new HostDisk(root), directory, seal: { crc32: nativeCrc32, ...secret }, syncedEnd }
+  const options = { disk: new DeviceDisk(root), directory, seal: { crc32: nativeCrc32, ...secret }, syncedEnd }
   return new Promise((resolve) => {
     readLog({ ...options, salvage: false, visit: () => {} }, segmentBytes, (error, log) => {
       const { records = 0, bytes = 0, droppedBytes = 0 } = log ?? {}

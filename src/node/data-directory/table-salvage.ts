@@ -17,7 +17,7 @@ import { type EntryPart, rowEdits } from '../../engine/storage/tables/table-mani
 import { statsKey, type TableStats } from '../../engine/storage/tables/table-stats.ts'
 import type { CatalogEdit, Logger } from '../../env.ts'
 import type { HostCatalog } from '../../os/catalog.ts'
-import type { HostDisk } from '../../os/disk/disk.ts'
+import type { DeviceDisk } from '../../os/disk/device-disk.ts'
 import { nativeCrc32, zstd } from '../../os/native-codecs.ts'
 import { settled } from '../../os/settled.ts'
 import { partitionsOf, tablePathOf, tablesDirectory } from './reshard.ts'
@@ -31,7 +31,7 @@ const asideSuffix = '.damaged'
  */
 export async function salvageTables(
   catalog: HostCatalog,
-  disk: HostDisk,
+  disk: DeviceDisk,
   shards: number,
   logger: Logger,
 ): Promise<void> {
@@ -75,7 +75,7 @@ export async function salvageTables(
   }
 }
 
-function checkFile(disk: HostDisk, stats: TableStats): TableCheck {
+function checkFile(disk: DeviceDisk, stats: TableStats): TableCheck {
   try {
     return checkStoredTable(disk, stats, () => {})
   } catch (error) {
@@ -86,7 +86,7 @@ function checkFile(disk: HostDisk, stats: TableStats): TableCheck {
 }
 
 /** Reads and checks a whole table. @throws DISK_FAILED, and the errors of `throttle` */
-export function checkStoredTable(disk: HostDisk, stats: TableStats, throttle: (bytes: number) => void): TableCheck {
+export function checkStoredTable(disk: DeviceDisk, stats: TableStats, throttle: (bytes: number) => void): TableCheck {
   const { tableId } = stats
   const input = { path: tablePathOf(tableId), tableId: tableIdOf(tableId)!, journalBytes: journalBytesOf(stats) }
   const world = { disk, throttle, isCancelled: false, memory: plainAllocator }

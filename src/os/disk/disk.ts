@@ -89,6 +89,8 @@ export type HostDiskOptions = {
 export class HostDisk implements Disk {
   readonly #root: string
   readonly #pinned: PinnedDirectory | undefined
+  /** The directory that the constructor got. */
+  readonly root: string | PinnedDirectory
   /** The moving average of the durations of small syncs. An unknown disk counts as fast. */
   syncMs = 0
   readonly timer: DiskTimer
@@ -96,6 +98,7 @@ export class HostDisk implements Disk {
 
   /** `root` must exist. If a pinned root is moved or replaced, every use of a path fails. */
   constructor(root: string | PinnedDirectory, { timer = new DiskTimer(), maySyncInline = true }: HostDiskOptions = {}) {
+    this.root = root
     this.timer = timer
     this.maySyncInline = maySyncInline
     this.#root = typeof root === 'string' ? root : root.path
@@ -116,7 +119,7 @@ export class HostDisk implements Disk {
     created: (error: SunwiseError | undefined, file: DiskFile | undefined) => void,
   ): void {
     assert(Number.isSafeInteger(bytes) && bytes >= 0, 'A new file must have a valid size')
-    const full = this.#resolve(path)
+    const full = this.resolve(path)
     const call = this.timer.begin(StorageLimits.diskSlowBulkMs)
     const done: typeof created = (error, file) => {
       this.timer.end(call)
@@ -164,7 +167,7 @@ export class HostDisk implements Disk {
   }
 
   removeNow(path: string): void {
-    const full = this.#resolve(path)
+    const full = this.resolve(path)
     try {
       this.#checkRoot()
       this.timer.blocking(() => unlinkSync(full))
@@ -187,7 +190,7 @@ export class HostDisk implements Disk {
   syncDirectoryNow(path: string): void {
     try {
       this.#checkRoot()
-      this.timer.blocking(() => syncDirectoryNow(this.#resolve(path)))
+      this.timer.blocking(() => syncDirectoryNow(this.resolve(path)))
     } catch (error) {
       throw final(diskError('sync directory', path, error))
     }
@@ -195,13 +198,13 @@ export class HostDisk implements Disk {
 
   rename(from: string, to: string, done: Done): void {
     if (this.#refuses(`rename to "${to}"`, from, done)) return
-    rename(this.#resolve(from), this.#resolve(to), (error) => {
+    rename(this.resolve(from), this.resolve(to), (error) => {
       done(error === null ? undefined : diskError(`rename to "${to}"`, from, error))
     })
   }
 
   remove(path: string, done: Done): void {
-    const full = this.#resolve(path)
+    const full = this.resolve(path)
     if (this.#refuses('remove', path, done)) return
     unlink(full, (error) => {
       if (error === null || error.code === 'ENOENT') return done(undefined)
@@ -215,7 +218,7 @@ export class HostDisk implements Disk {
 
   syncDirectory(path: string, done: Done): void {
     if (this.#refuses('sync directory', path, done)) return
-    open(this.#resolve(path), modes.O_RDONLY | modes.O_DIRECTORY, (error, descriptor) => {
+    open(this.resolve(path), modes.O_RDONLY | modes.O_DIRECTORY, (error, descriptor) => {
       if (error !== null) return done(diskError('sync directory', path, error))
       fsync(descriptor, (cause) => {
         closeQuietly(descriptor)
@@ -227,7 +230,7 @@ export class HostDisk implements Disk {
   listNow(path: string): string[] {
     try {
       this.#checkRoot()
-      return readdirSync(this.#resolve(path)).sort()
+      return readdirSync(this.resolve(path)).sort()
     } catch (error) {
       if (codeOf(error) === 'ENOENT') return []
       throw diskError('list', path, error)
@@ -246,7 +249,7 @@ export class HostDisk implements Disk {
   makeDirectoryNow(path: string): void {
     try {
       this.#checkRoot()
-      makeDirectories(this.#resolve(path), directoryMode)
+      makeDirectories(this.resolve(path), directoryMode)
       // Each level's entry is in its parent. Sync all of them, because an existing level may never
       // have been synced.
       const names = path.split('/')
@@ -258,7 +261,7 @@ export class HostDisk implements Disk {
   }
 
   #openNow(path: string, flags: number): DiskFile {
-    const full = this.#resolve(path)
+    const full = this.resolve(path)
     try {
       this.#checkRoot()
       const descriptor = this.timer.blocking(() => openSync(full, flags, fileMode))
@@ -287,7 +290,7 @@ export class HostDisk implements Disk {
     return moved !== undefined
   }
 
-  #resolve(path: string): string {
+  protected resolve(path: string): string {
     assert(!path.startsWith('/') && !path.split('/').includes('..'), 'A path must stay below the root')
     return join(this.#root, path)
   }

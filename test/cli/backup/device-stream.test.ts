@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict'
-import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
-import { closeSync, constants, openSync, readFileSync, writeFileSync, writeSync } from 'node:fs'
+import { constants, readFileSync, writeFileSync } from 'node:fs'
 import promises from 'node:fs/promises'
 import { syncBuiltinESMExports } from 'node:module'
 import { join } from 'node:path'
@@ -48,11 +47,7 @@ test('A bit that flips on the device is found while the page cache has the intac
   for (const flags of ['', '--full']) await job.create(flags)
   const file = job.fileOf(2)
   const cached = readFileSync(file)
-  const extents = execFileSync('/usr/sbin/xfs_io', ['-r', '-c', 'fiemap', file]).toString()
-  const firstByte = 512 * Number(/0: \[0\.\.\d+\]: (\d+)/.exec(extents)![1])
-  const image = openSync(join(disks.outsidePathOf('outer'), 'disk.img'), 'r+')
-  writeSync(image, Uint8Array.of(cached[3000]! ^ 1), 0, 1, firstByte + 3000)
-  closeSync(image)
+  disks.flipOnDevice('disk', file, 3000)
   assert.ok(readFileSync(file).equals(cached), 'The cache hides the damage')
 
   assert.match((await sunwise(`backup verify ${file}`)).output, /is damaged/)

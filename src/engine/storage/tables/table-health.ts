@@ -68,6 +68,10 @@ export class TableHealth {
     return this.#suspects.size > 0
   }
 
+  isSuspect(tableId: string): boolean {
+    return this.#suspects.has(tableId)
+  }
+
   /** Number of completed passes over all tables. */
   get passes(): number {
     return this.#round - 1

@@ -47,18 +47,22 @@ export class Scrubber {
     this.#checking = text
     const { fileBytes, isGrowing } = stats.get(text)!
     const input = { path: pathOf(text), tableId: table.tableId, journalBytes: journalBytesOf(stats.get(text)!) }
-    jobs.run('check', { ...input, bytesRead: this.bytesChecked }, (error, output) => {
-      this.#checking = undefined
-      // Ignore the result if the table was removed or sealed meanwhile: a missing file is not damage.
-      if (isClosed() || !open.has(text) || stats.get(text)!.isGrowing !== isGrowing) return
-      if (table.file === undefined) return health.stays(text)
-      if (error !== undefined && error.code !== 'DISK_FAILED') return health.postpone(text, nowMs)
-      const damage =
-        error === undefined
-          ? health.checked(text, fileBytes, checkWithin(output as TableCheck, this.#entriesOfTable(text)), nowMs)
-          : health.failed(text, fileBytes, error, nowMs)
-      if (damage !== undefined) changed(text, damage)
-    })
+    jobs.run(
+      'check',
+      { ...input, bytesRead: this.bytesChecked, isSuspect: health.isSuspect(text) },
+      (error, output) => {
+        this.#checking = undefined
+        // Ignore the result if the table was removed or sealed meanwhile: a missing file is not damage.
+        if (isClosed() || !open.has(text) || stats.get(text)!.isGrowing !== isGrowing) return
+        if (table.file === undefined) return health.stays(text)
+        if (error !== undefined && error.code !== 'DISK_FAILED') return health.postpone(text, nowMs)
+        const damage =
+          error === undefined
+            ? health.checked(text, fileBytes, checkWithin(output as TableCheck, this.#entriesOfTable(text)), nowMs)
+            : health.failed(text, fileBytes, error, nowMs)
+        if (damage !== undefined) changed(text, damage)
+      },
+    )
   }
 
   #entriesOfTable(text: string): readonly ManifestEntry[] {

@@ -56,6 +56,8 @@ export type TableCheckInput = {
   readonly tableId: TableId
   /** Committed length of the journal, if the table is growing (table-journal.ts). */
   readonly journalBytes?: number
+  /** Whether damage was seen in the table before, for example by a read. */
+  readonly isSuspect?: boolean
   /** Increased while the job runs. */
   readonly bytesRead?: SharedCounter
 }
