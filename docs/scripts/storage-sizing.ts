@@ -49,6 +49,14 @@ export function largeTable(evidence: LargeEvidence): string {
   const row = (title: string, cell: (size: LargeSize) => string): string[] => [title, ...sizes.map(cell)]
   const costRow = (title: string, name: 'list' | 'emptyList' | 'unfilteredList' | 'firstList'): string[] =>
     row(`${title}, CPU ms`, ({ read }) => text(read[name].cpuMs))
+  const referenceRows = (['load', 'read'] as const)
+    .filter((phase) => sizes.every((size) => size[phase].reference !== undefined))
+    .map((phase) =>
+      row(
+        `[Reference work](../contributing/long-runs.md#a-slow-machine-or-a-slow-store) during the ${phase === 'load' ? 'puts' : 'reads'}, ms`,
+        (size) => text(size[phase].reference!.runMs, 1),
+      ),
+    )
   const lines = [
     `${originOf(evidence)}, on ${machine.cores} cores, with ${evidence.shards} shards and ${text(memoryBytes / 2 ** 20)} MiB of \`--memory\`.`,
     `Keys have ${keyBytes} bytes, and values ${text(valueBytes)}. All figures: [large.json](../evidence/large.json).`,
@@ -70,6 +78,7 @@ export function largeTable(evidence: LargeEvidence): string {
         costRow('List `user:ID:`, ten matches', 'list'),
         costRow('List `user:ID:`, no match', 'emptyList'),
         costRow('List `user:ID`, no match', 'unfilteredList'),
+        ...referenceRows,
       ],
     ),
   ]

@@ -53,7 +53,7 @@ async function measureSoak(settings: Settings): Promise<Measurement> {
 
 async function measureLargeCluster(settings: Settings): Promise<Measurement> {
   const { isSmoke, keys = 5_000_000, durationMs: outageMs = isSmoke ? 1000 : 5 * minuteMs } = settings
-  // A fixed rate costs more per request than the peak does, and the same cores must also move the data.
+  // A steady load costs more per request than the peak does, and the same cores must also move the data.
   const own = { records: keys, memoryMiB: 1024, warmUpMsMax: 2 * minuteMs, peakShare: 0.15 }
   // A smoke run may share the machine with tests. A real one has the client's default time limit.
   const sizes = isSmoke

@@ -66,15 +66,15 @@ export class SustainedLoad implements Disposable {
   }
 
   /**
-   * Sends requests at a fixed rate, however slow the responses are, until `isOver` returns true. It
-   * gets the number of requests so far. Resolves after the last response.
+   * Sends requests at the rate that `perSecond` returns, however slow the responses are, until
+   * `isOver` returns true. It gets the number of requests so far, and the time when the next one is
+   * due. Resolves after the last response.
    */
-  openLoop(perSecond: number, isOver: (started: number) => boolean): Promise<void> {
-    const startMs = performance.now()
+  openLoop(perSecond: () => number, isOver: (started: number, dueMs: number) => boolean): Promise<void> {
+    let dueMs = performance.now()
     let started = 0
     return this.#drive((nowMs) => {
-      for (; !isOver(started); started++) {
-        const dueMs = startMs + (started * 1000) / perSecond
+      for (; !isOver(started, dueMs); started++, dueMs += 1000 / perSecond()) {
         if (nowMs - dueMs > sendTimeoutMs) {
           const message = `No connection was free for ${sendTimeoutMs} ms`
           this.#count(dueMs, { operation: 'any', code: 'NOT_SENT', message })

@@ -4,7 +4,14 @@ import { svgDocument, text } from '../format/svg.ts'
 import { numberText } from '../format/text.ts'
 import type { NodeUsage, NodeWork } from '../systems/node-usage.ts'
 import { plannedBytesOf } from './goals.ts'
-import { type NodeSample, nodeSamplesOf, type Recording, type RunName, type Sample } from './recording.ts'
+import {
+  type NodeSample,
+  nodeSamplesOf,
+  type Recording,
+  type RunName,
+  referenceTimesOf,
+  type Sample,
+} from './recording.ts'
 
 /** The line has a gap where a sample has no value. */
 type Series = { readonly color: string; readonly figureOf: (sample: Sample) => number | undefined }
@@ -18,8 +25,8 @@ type Panel = {
 }
 
 const titles: Record<RunName, string> = {
-  soak: 'Three nodes at a fixed rate. A fourth joins halfway.',
-  'large-cluster': 'Nodes restart, fail, join and leave under a fixed rate.',
+  soak: 'Three nodes under a steady load. A fourth joins halfway.',
+  'large-cluster': 'Nodes restart, fail, join and leave under a steady load.',
 }
 
 const width = 720
@@ -35,7 +42,24 @@ const nodeColors = ['#3b82f6', '#10a37f', '#a371f7', '#db61a2']
 /** The last sample of a step can be so short that its rates are mostly noise. */
 const sampleSecondsMin = 1
 
-function panelsOf({ setup, rate }: Recording): Panel[] {
+/** Returns the panels that show the machine, if the run has timed the reference work. */
+function machinePanelsOf({ rate, samples }: Recording): Panel[] {
+  if (referenceTimesOf(samples).length === 0) return []
+  return [
+    {
+      title: 'Slow machine: reference work on a core, in ms. Dashed: during the peak',
+      series: [{ color: clusterColor, figureOf: ({ reference }) => reference?.runMs }],
+      reference: rate?.referenceMs,
+    },
+    {
+      title: 'Busy machine: its wait for a core, in ms',
+      series: [{ color: clusterColor, figureOf: ({ reference }) => reference?.waitMs }],
+    },
+  ]
+}
+
+function panelsOf(recording: Recording): Panel[] {
+  const { setup, rate } = recording
   const ofRequests = (figureOf: (sample: Sample) => number): Series[] => [
     { color: clusterColor, figureOf: (sample) => (sample.maxMs === 0 ? undefined : figureOf(sample)) },
   ]
@@ -49,6 +73,7 @@ function panelsOf({ setup, rate }: Recording): Panel[] {
   return [
     { title: 'Successful requests per second', series: ofRequests(({ successes, seconds }) => successes / seconds) },
     { title: 'p99 in ms, logarithmic', series: ofRequests(({ p99Ms }) => p99Ms), isLogarithmic: true },
+    ...machinePanelsOf(recording),
     { title: 'CPU time in % of a core', series: perSecond('cpuSeconds', 0.01) },
     {
       title: 'Read from files and sockets in MB/s, logarithmic',

@@ -27,15 +27,15 @@ export function goalsOf(recording: Recording): Readonly<Record<string, Goal>> {
 
 const highest = (values: readonly number[]): number => (values.length === 0 ? Number.NaN : Math.max(...values))
 
-export function samplesAtFixedRate({ samples }: Recording): readonly Sample[] {
+export function samplesUnderLoad({ samples }: Recording): readonly Sample[] {
   return samples.filter(({ step }) => !['fill', 'settle', 'warm-up', 'peak'].includes(step))
 }
 
 function failuresGoal(recording: Recording): Goal {
-  const samples = samplesAtFixedRate(recording)
+  const samples = samplesUnderLoad(recording)
   const failed = failureCount(samples.flatMap(({ failures }) => failures))
   return {
-    what: 'Failed requests at the fixed rate, against all these requests',
+    what: 'Failed requests under the steady load, against all these requests',
     value: samples.length === 0 ? Number.NaN : failed,
     against: failed + sumOf(samples, ({ successes }) => successes),
     unit: '',
@@ -91,8 +91,8 @@ export function soakGoalsOf(recording: Recording) {
       ratioMax: 1,
     },
     disk: {
-      what: 'Highest disk use of all nodes at the fixed rate, besides log and reserve, against three copies of the live records',
-      value: highest(samplesAtFixedRate(recording).map(dataBytes)) / 1e6,
+      what: 'Highest disk use of all nodes under the steady load, besides log and reserve, against three copies of the live records',
+      value: highest(samplesUnderLoad(recording).map(dataBytes)) / 1e6,
       against: (replicas * (rate?.liveBytes ?? Number.NaN)) / 1e6,
       unit: 'MB',
       ratioMax: 2,

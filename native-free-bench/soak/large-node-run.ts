@@ -14,8 +14,14 @@ import { busyCores } from '../harness/machine.ts'
 import { busyCoresMax } from '../harness/run-case.ts'
 import { Processes } from '../systems/processes.ts'
 import { type Figures, keyOf, keysPerUser, type Phase, shards, valueBytes } from './large-node-phases.ts'
+import { type ReferenceTime, ReferenceWork } from './reference-work.ts'
 
-export type LargeSize = Pick<Figures, 'load' | 'read'> & {
+/** The figures of a phase, and the mean time of the reference work meanwhile. */
+type Timed<Name extends Phase['name']> = Figures[Name] & { readonly reference?: ReferenceTime | undefined }
+
+export type LargeSize = {
+  readonly load: Timed<'load'>
+  readonly read: Timed<'read'>
   readonly firstKey: number
   readonly keys: number
   readonly loadAverage: number
@@ -31,22 +37,24 @@ export type LargeEvidence = SourceUnderTest & {
   readonly keyBytes: number
   readonly valueBytes: number
   readonly sizes: LargeSize[]
-  halfDeleted?: Figures['delete']
+  halfDeleted?: Timed<'delete'>
 }
 
 const memoryBytes = 2 ** 30
 
-function runPhase<Name extends Phase['name']>(name: Name, plan: Omit<Phase, 'name'>): Promise<Figures[Name]> {
+function runPhase<Name extends Phase['name']>(name: Name, plan: Omit<Phase, 'name'>): Promise<Timed<Name>> {
   console.error(`  ${name}: ${plan.keys} keys`)
   const path = `${plan.directory}-${name}-${plan.keys}.json`
   return Processes.start(async (processes) => {
+    // It runs in this process, because a phase counts all CPU time and reads of its own.
+    await using reference = await ReferenceWork.start()
     const words = [JSON.stringify({ name, ...plan }), path]
     const child = processes.spawnNode(join(import.meta.dirname, 'large-node-phases.ts'), words)
     child.stderr!.pipe(process.stderr)
     await once(child, 'exit')
     await processes.close()
     if (!existsSync(path)) throw new Error(`The phase "${name}" failed. Its data is in ${plan.directory}`)
-    return JSON.parse(readFileSync(path, 'utf8'))
+    return { ...JSON.parse(readFileSync(path, 'utf8')), reference: reference.take() }
   })
 }
 

@@ -1,6 +1,7 @@
 /**
  * What the soak and the run of a large cluster share: three nodes are filled, come to rest and warm
- * up. They then get a share of their peak as a fixed rate, while the steps of the run take place.
+ * up. They then get a share of their peak as a steady load, while the steps of the run take place.
+ * Its rate follows the speed of the machine (reference-work.ts), but never that of the store.
  */
 import { appendFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -15,7 +16,8 @@ import { unpipelined } from '../systems/server-under-load.ts'
 import { untilAtRest, untilHealthy, warmUp } from '../systems/steady-state.ts'
 import { Cluster } from '../systems/sunwise-servers.ts'
 import { Recorder } from './recorder.ts'
-import { type Recording, type RunName, readRecording } from './recording.ts'
+import { type Rate, type Recording, type RunName, rateAt, readRecording } from './recording.ts'
+import { ReferenceWork } from './reference-work.ts'
 
 export type LongRunOptions = {
   /** For the nodes' data. */
@@ -32,7 +34,7 @@ export type LongRunOptions = {
   readonly warmUpMsMax: number
   /** Duration of each part of the warm-up, and of the measurement of the peak. */
   readonly peakMs: number
-  /** The fixed rate, as a share of the peak. */
+  /** The steady load, as a share of the peak. */
   readonly peakShare: number
   readonly print: (line: string) => void
 }
@@ -41,14 +43,22 @@ export class LongRun implements AsyncDisposable {
   readonly cluster: Cluster
   readonly recorder: Recorder
   readonly #options: LongRunOptions
+  readonly #reference: ReferenceWork
   #records = 0
   #load: SustainedLoad | undefined
+  /** Set while the steady load runs. */
+  #rate: Rate | undefined
 
-  private constructor(cluster: Cluster, options: LongRunOptions) {
+  private constructor(cluster: Cluster, reference: ReferenceWork, options: LongRunOptions) {
+    this.#reference = reference
     this.cluster = cluster
     this.#options = options
     const takeInterval = () => this.#load?.takeInterval() ?? { successes: 0, latency: createHistogram(), failures: [] }
-    this.recorder = new Recorder({ ...options, nodes: cluster.nodes, takeInterval })
+    const takeSpeed = () => ({
+      reference: reference.take(),
+      perSecond: this.#rate && Math.round(rateAt(this.#rate, reference.recentMs)),
+    })
+    this.recorder = new Recorder({ ...options, nodes: cluster.nodes, takeInterval, takeSpeed })
   }
 
   /** Founds the cluster, and starts the recording. */
@@ -60,7 +70,10 @@ export class LongRun implements AsyncDisposable {
       `--memory=${memoryMiB}mb`,
       `--repair-rate=${RepairLimits.repairBytesPerSecondDefault / 2 ** 20}mb`,
     ]
-    const run = new LongRun(await Cluster.found(directory, { flagsOf: () => flags }), options)
+    await using held = new AsyncDisposableStack()
+    const reference = held.use(await ReferenceWork.start())
+    const run = new LongRun(await Cluster.found(directory, { flagsOf: () => flags }), reference, options)
+    held.move()
     for (const index of run.cluster.nodes.keys()) run.saveLog(index)
     const memoryBytes = memoryMiB * 2 ** 20
     const sizes = { records, shards, memoryBytes }
@@ -93,7 +106,7 @@ export class LongRun implements AsyncDisposable {
   }
 
   /**
-   * Warms the nodes up, measures their peak, and sends the fixed rate until `steps` has ended. The
+   * Warms the nodes up, measures their peak, and sends the steady load until `steps` has ended. The
    * last of the steps must await `stopLoad`, so that its samples include the last responses.
    */
   async underLoad(sender: Sender, steps: (stopLoad: () => Promise<void>) => Promise<void>): Promise<void> {
@@ -102,13 +115,18 @@ export class LongRun implements AsyncDisposable {
     const peakPerSecond = await this.#measurePeak(load)
     const perSecond = Math.max(1, Math.ceil(this.#options.peakShare * peakPerSecond))
     const sizes = { records: this.#records, liveBytes: this.#records * mixRecordBytes }
-    this.recorder.append({ type: 'rate', ...sizes, peakPerSecond, perSecond })
-    const startMs = performance.now()
-    let total = Number.POSITIVE_INFINITY
-    const ended = load.openLoop(perSecond, (started) => started >= total)
+    const rate: Rate = { type: 'rate', ...sizes, peakPerSecond, perSecond, referenceMs: this.#reference.recentMs }
+    this.recorder.append(rate)
+    this.#rate = rate
+    let endMs = Number.POSITIVE_INFINITY
+    const ended = load.openLoop(
+      () => rateAt(rate, this.#reference.recentMs),
+      (_, dueMs) => dueMs >= endMs,
+    )
     await steps(() => {
       // Requests that are late still count.
-      total = (perSecond * (performance.now() - startMs)) / 1000
+      endMs = performance.now()
+      this.#rate = undefined
       return ended
     })
   }
@@ -130,8 +148,9 @@ export class LongRun implements AsyncDisposable {
     return readRecording(this.recorder.path)
   }
 
-  [Symbol.asyncDispose](): Promise<void> {
-    return this.cluster.processes.close()
+  async [Symbol.asyncDispose](): Promise<void> {
+    await using _ = this.#reference
+    await this.cluster.processes.close()
   }
 
   /** Returns the successful requests per second of warm nodes at full speed. */

@@ -24,6 +24,8 @@ export type RecorderOptions = {
   readonly nodes: readonly SunwiseNode[]
   /** Returns the requests that have ended since the previous call. */
   readonly takeInterval: () => Interval
+  /** Returns the machine's speed since the previous call, and the rate that follows from it. */
+  readonly takeSpeed: () => Pick<Sample, 'reference' | 'perSecond'>
   readonly print: (line: string) => void
 }
 
@@ -82,7 +84,7 @@ export class Recorder {
   }
 
   async #sample(step: StepName, stepLatency: RecordableHistogram): Promise<void> {
-    const { nodes, takeInterval, print } = this.#options
+    const { nodes, takeInterval, takeSpeed, print } = this.#options
     const { successes, latency, failures } = takeInterval()
     stepLatency.add(latency)
     const [before, now] = [this.#previous, { second: this.#second, busyMs: busyMs() }]
@@ -100,6 +102,7 @@ export class Recorder {
       stepP99Ms: rounded(stepLatency.percentile(99) / 1e6),
       failures,
       machineCpuSeconds: rounded((now.busyMs - before.busyMs) / 1000),
+      ...takeSpeed(),
       nodes: await Promise.all(nodes.map((_, index) => this.#sampleNode(index, seconds))),
     }
     this.append(sample)
@@ -124,12 +127,13 @@ export class Recorder {
   }
 }
 
-function progressOf({ step, second, seconds, successes, p99Ms, nodes, failures }: Sample): string {
+function progressOf({ step, second, seconds, successes, p99Ms, nodes, failures, reference }: Sample): string {
   const each = (figure: keyof NodeSample, unit: number): string =>
     nodes.map((node) => (typeof node === 'object' ? Math.round(node[figure] / unit) : node)).join(' ')
   const figures = [
     `${successes} requests in ${seconds} s`,
     `p99 ${p99Ms} ms`,
+    ...(reference ? [`reference work ${reference.runMs} ms and ${reference.waitMs} ms of waiting`] : []),
     `CPU s ${each('cpuSeconds', 1)}`,
     `read MB ${each('readBytes', 1e6)}`,
     `resident MB ${each('residentBytes', 1e6)}`,

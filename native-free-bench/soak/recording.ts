@@ -9,6 +9,7 @@
 import { appendFileSync, readFileSync } from 'node:fs'
 import type { Failures } from '../load/sustained-load.ts'
 import type { NodeUsage, NodeWork } from '../systems/node-usage.ts'
+import type { ReferenceTime } from './reference-work.ts'
 
 const version = 2
 
@@ -36,7 +37,7 @@ export type Setup = {
   readonly memoryBytes: number
 }
 
-/** Marks the start of the load at a fixed rate. */
+/** Marks the start of the steady load. */
 export type Rate = {
   readonly type: 'rate'
   /** The records that the fill wrote within its time limit. */
@@ -44,7 +45,15 @@ export type Rate = {
   /** Keys and values of one copy of these records. */
   readonly liveBytes: number
   readonly peakPerSecond: number
+  /** The rate while the machine is as fast as during the peak. */
   readonly perSecond: number
+  /** The time of the reference work on a core during the peak. A run without it had a fixed rate. */
+  readonly referenceMs?: number
+}
+
+/** Returns the rate that is the same share of the peak, on a machine whose reference work takes `nowMs`. */
+export function rateAt({ perSecond, referenceMs }: Rate, nowMs: number): number {
+  return referenceMs === undefined ? perSecond : (perSecond * referenceMs) / nowMs
 }
 
 /** What a node holds at the end of a sample, and what it did since its previous sample. */
@@ -70,6 +79,10 @@ export type Sample = {
   readonly failures: readonly Failures[]
   /** The CPU time of all processes of the machine. */
   readonly machineCpuSeconds: number
+  /** The mean of the timings of reference-work.ts, if the sample has any. */
+  readonly reference?: ReferenceTime | undefined
+  /** The rate of the steady load at the end of the sample, if that load runs. */
+  readonly perSecond?: number | undefined
   /** `stopped` if the node's process does not run, and `silent` if it did not respond in time. */
   readonly nodes: readonly (NodeSample | 'stopped' | 'silent')[]
 }
@@ -94,7 +107,7 @@ export type Step = {
 
 export type Recording = {
   readonly setup: Setup
-  /** Undefined if the run ended before the fixed rate began. */
+  /** Undefined if the run ended before the steady load began. */
   readonly rate: Rate | undefined
   readonly samples: readonly Sample[]
   readonly steps: readonly Step[]
@@ -131,6 +144,11 @@ export function recordingOf(lines: readonly Line[]): Recording {
 
 export function sumOf<Item>(items: readonly Item[], figureOf: (item: Item) => number): number {
   return items.reduce((sum, item) => sum + figureOf(item), 0)
+}
+
+/** Returns the timings of the reference work in these samples. */
+export function referenceTimesOf(samples: readonly Sample[]): ReferenceTime[] {
+  return samples.flatMap(({ reference }) => reference ?? [])
 }
 
 /** Returns what all nodes reported in these samples, or only the node with this index. */

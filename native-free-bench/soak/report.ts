@@ -6,16 +6,20 @@ import { root } from '../harness/machine.ts'
 import { mixReadShare } from '../load/dataset.ts'
 import { failureCount } from '../load/sustained-load.ts'
 import type { NodeWork } from '../systems/node-usage.ts'
-import { type Goal, goalsOf, isMet, samplesAtFixedRate } from './goals.ts'
+import { type Goal, goalsOf, isMet, samplesUnderLoad } from './goals.ts'
 import {
   nodeSamplesOf,
+  type Rate,
   type Recording,
   type RunName,
   readRecording,
+  referenceTimesOf,
+  type Sample,
   type Step,
   stepsOfRuns,
   sumOf,
 } from './recording.ts'
+import { meanOf } from './reference-work.ts'
 
 export const runNames = Object.keys(stepsOfRuns) as RunName[]
 
@@ -35,7 +39,7 @@ export function runSection(name: RunName): string {
   if (recording === undefined) return 'No run has been published yet.'
   const chart = `![Rate, p99, and the work and size of each node over time](../evidence/${name}.svg)`
   const loaded = new Set(
-    samplesAtFixedRate(recording)
+    samplesUnderLoad(recording)
       .filter(({ successes }) => successes > 0)
       .map(({ step }) => step),
   )
@@ -46,9 +50,10 @@ export function runSection(name: RunName): string {
       ['Seconds', ...steps.map(({ seconds }) => numberText(seconds))],
       ['p99, ms', ...steps.map(({ samples }) => numberText(samples.at(-1)!.stepP99Ms))],
       ['Busy cores of the machine', ...steps.map(busyCoresText)],
+      ...referenceColumnsOf(recording).map(({ title, textOf }) => [title, ...steps.map(textOf)]),
     ],
   )
-  const duration = `The fixed rate lasted ${Math.round(sumOf(steps, ({ seconds }) => seconds) / 60)} minutes:`
+  const duration = `The steady load lasted ${Math.round(sumOf(steps, ({ seconds }) => seconds) / 60)} minutes:`
   return [setupList(recording), goalTable(recording), ...failureTable(recording), duration, table, chart].join('\n\n')
 }
 
@@ -97,8 +102,7 @@ function setupList({ setup, rate, samples, steps, isInterrupted }: Recording): s
     isInterrupted && `**The run was interrupted after ${numberText(samples.at(-1)!.second / 60)} minutes.**`,
     `Each node has ${setup.shards === 1 ? 'one shard' : `${setup.shards} shards`} and ${setup.memoryBytes / 2 ** 20} MiB of \`--memory\`.`,
     rate && `${numberText(rate.records)} records: ${numberText(rate.liveBytes / setup.memoryBytes)} times that memory.`,
-    rate &&
-      `The fixed rate is ${numberText(rate.perSecond)} requests per second. The peak was ${numberText(rate.peakPerSecond)}.`,
+    rate && rateText(rate, samples),
     ...steps.map(
       ({ name, end }) => end?.note && `${end.hasFailed ? `**\`${name}\` failed.**` : `\`${name}\`:`} ${end.note}`,
     ),
@@ -108,8 +112,27 @@ function setupList({ setup, rate, samples, steps, isInterrupted }: Recording): s
   return lines.flatMap((line) => (line ? `- ${line}` : [])).join('\n')
 }
 
-function stepTable({ steps }: Recording): string[] {
-  const rows = steps.map((step, index) => {
+function rateText({ perSecond, peakPerSecond, referenceMs }: Rate, samples: readonly Sample[]): string {
+  const [rate, peak] = [perSecond, peakPerSecond].map((value) => numberText(value))
+  if (referenceMs === undefined) return `The fixed rate is ${rate} requests per second. The peak was ${peak}.`
+  const rates = [perSecond, ...samples.flatMap((sample) => sample.perSecond ?? [])]
+  const range = `${numberText(Math.min(...rates))} and ${numberText(Math.max(...rates))}`
+  return `The peak was ${peak} requests per second, while the reference work took ${numberText(referenceMs)} ms. The steady load began at ${rate}, and followed the machine's speed between ${range}.`
+}
+
+/** Returns the figures of the reference work for the tables of steps, if the run has timed it. */
+function referenceColumnsOf({ samples }: Recording): { title: string; textOf: (step: Step) => string }[] {
+  if (referenceTimesOf(samples).length === 0) return []
+  const titles = { runMs: 'Reference work on a core, ms', waitMs: 'Its wait for a core, ms' }
+  return (['runMs', 'waitMs'] as const).map((part) => ({
+    title: titles[part],
+    textOf: (step) => quotientText(meanOf(referenceTimesOf(step.samples))?.[part] ?? Number.NaN),
+  }))
+}
+
+function stepTable(recording: Recording): string[] {
+  const ofReference = referenceColumnsOf(recording)
+  const rows = recording.steps.map((step, index) => {
     const { name, samples, seconds, end } = step
     const successes = sumOf(samples, (sample) => sample.successes)
     const latencyText = (ms: number): string => (ms === 0 ? '' : numberText(ms))
@@ -123,18 +146,20 @@ function stepTable({ steps }: Recording): string[] {
       ...(['readBytes', 'compactedBytes', 'repairBytes'] as const).map((bytes) => megabytesText(workOf(step, bytes))),
       quotientText(workOf(step, 'recordsWritten') / (mixReadShare * successes)),
       busyCoresText(step),
+      ...ofReference.map(({ textOf }) => textOf(step)),
     ]
   })
   const head = [
     ...['Step', 'Seconds', 'Failed requests', 'p99, ms', 'Slowest, ms', 'CPU, s', 'Read, MB', 'Compacted, MB'],
     ...['Repair, MB', 'Records written per read', 'Busy cores of the machine'],
+    ...ofReference.map(({ title }) => title),
   ]
   return ['The steps, with the work of all nodes together:', markdownTable(head, rows)]
 }
 
 /** Shows how often a quorum read of a key in a table needed only one disk. */
 function confirmationTable(recording: Recording): string[] {
-  const all = samplesAtFixedRate(recording)
+  const all = samplesUnderLoad(recording)
   const groups = [...Map.groupBy(all, ({ step }) => step), ['all of these', all] as const]
   const rows = groups.flatMap(([name, samples]) => {
     const byDots = workOf({ samples }, 'confirmedByDots')

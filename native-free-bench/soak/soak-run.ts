@@ -1,4 +1,4 @@
-/** The steps of the soak: a fixed rate on three nodes, and a fourth that joins halfway. */
+/** The steps of the soak: a steady load on three nodes, and a fourth that joins halfway. */
 import { setTimeout as delay } from 'node:timers/promises'
 import { SocketSender } from '../load/socket-sender.ts'
 import { LongRun, type LongRunOptions } from './long-run.ts'
@@ -6,7 +6,7 @@ import type { Recording } from './recording.ts'
 import { bucketOf, SoakWorkload } from './soak-workload.ts'
 
 export type SoakOptions = LongRunOptions & {
-  /** Duration of the fixed rate. A join that takes more than a third of it makes the run longer. */
+  /** Duration of the steady load. A join that takes more than a third of it makes the run longer. */
   readonly durationMs: number
 }
 

@@ -43,6 +43,7 @@ const helpers = [
     'node/monitoring/metrics/metric-table',
     'engine/storage/shard-memory',
     'threads/memory-plan',
+    'os/run-delay',
   ],
 ].map((name) => `../src/${name}.ts`)
 

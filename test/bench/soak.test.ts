@@ -16,11 +16,13 @@ import {
   type NodeSample,
   type Recording,
   type RunName,
+  rateAt,
   readRecording,
   recordingOf,
   type Sample,
   type StepName,
   stepsOfRuns,
+  sumOf,
 } from '../../native-free-bench/soak/recording.ts'
 import { evidencePath, readPublishedRun, runNames, runReport } from '../../native-free-bench/soak/report.ts'
 import { runSoak } from '../../native-free-bench/soak/soak-run.ts'
@@ -42,7 +44,9 @@ test('Soak: in two minutes with little memory, no request fails and a node joins
   t.diagnostic(report)
   const { failures, join } = soakGoalsOf(recording)
   assert.equal(failures.value, 0, report)
-  assert.ok(failures.against >= 119 * recording.rate!.perSecond, report)
+  // A sample has only the rate at its end, and the last one has none.
+  const offered = sumOf(recording.samples, ({ seconds, perSecond = 0 }) => seconds * perSecond)
+  assert.ok(offered > 0 && failures.against >= 0.9 * offered, report)
   assert.ok(join.value > 0, report)
 })
 
@@ -109,6 +113,18 @@ test('Long runs: the report sums the work of the nodes in a step, and shows it p
     assert.ok(report.includes(row), `${row} in\n${report}`)
 })
 
+test('Long runs: the rate follows the reference work, which reports and charts show if a run has it', () => {
+  const without = runOf('soak')
+  assert.doesNotMatch(runReport(without) + drawRunChart(without), /reference work/i)
+  const rate = { ...without.rate!, perSecond: 1000, referenceMs: 10 }
+  assert.deepEqual([rateAt(rate, 10), rateAt(rate, 20), rateAt(rate, 8)], [1000, 500, 1250])
+  const timed = { ...runOf('soak', { late: { reference: { runMs: 20, waitMs: 7 }, perSecond: 500 } }), rate }
+  assert.match(runReport(timed), /\| 10\. late \|.*\| 20 \| 7 \|\n/)
+  assert.match(runReport(timed), /between 500 and 1,000/)
+  assert.match(drawRunChart(timed), /reference work on a core.*wait for a core/s)
+  assert.doesNotMatch(runReport(timed) + drawRunChart(timed), /NaN|undefined/)
+})
+
 test('Long runs: a run is reported and drawn from its file, wherever it was interrupted (slow)', () =>
   withDataDirectory(async (directory) => {
     for (const name of runNames) {
@@ -132,7 +148,7 @@ test('Long runs: a run is reported and drawn from its file, wherever it was inte
 test('Long runs: a step that throws is recorded as failed, and the next one runs', () =>
   withDataDirectory(async (output) => {
     const takeInterval = () => ({ successes: 7, latency: createHistogram(), failures: [] })
-    const recorder = new Recorder({ output, nodes: [], takeInterval, print() {} })
+    const recorder = new Recorder({ output, nodes: [], takeInterval, takeSpeed: () => ({}), print() {} })
     await recorder.begin(runOf('soak').setup)
     assert.equal(await recorder.step('join', () => Promise.reject(new Error('It broke.'))), false)
     assert.equal(await recorder.step('late', async () => 'All is well.'), true)

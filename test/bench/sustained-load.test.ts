@@ -23,7 +23,10 @@ async function send(paths: readonly string[], serve: RequestListener): Promise<I
     }
   })
   using load = new SustainedLoad(sender)
-  await load.openLoop(1000, (started) => started === 100)
+  await load.openLoop(
+    () => 1000,
+    (started) => started === 100,
+  )
   return load.takeInterval()
 }
 
@@ -53,4 +56,19 @@ test('SustainedLoad counts a stall also for the requests that waited for a conne
   })
   assert.equal(successes, 100)
   assert.ok(latency.min > 250e6)
+})
+
+test('SustainedLoad follows a rate that changes', async () => {
+  const send = (done: () => void): void => void setImmediate(done)
+  using load = new SustainedLoad({ hasCapacity: true, send, addServer() {}, [Symbol.dispose]() {} })
+  const due: number[] = []
+  const isOver = (started: number, dueMs: number): boolean => {
+    due[started] = dueMs
+    return started === 4
+  }
+  await load.openLoop(() => (due.length <= 2 ? 1000 : 250), isOver)
+  assert.deepEqual(
+    due.map((dueMs) => Math.round(dueMs - due[0]!)),
+    [0, 1, 2, 6, 10],
+  )
 })
