@@ -22,6 +22,9 @@ const quietIterations = 2
  */
 const iterationsMax = 512
 
+/** The start of a pause, and the place of a chunk among all input that has waited through it. */
+export type PausedArrival = { readonly epochMs: number; readonly place: number }
+
 export class PauseDetector {
   readonly #clock: Clock
   readonly #pauses: PauseMonitor
@@ -31,6 +34,7 @@ export class PauseDetector {
   #latestPauseMs = 0
   #polledAtMs = 0
   #startedAtMs = 0
+  #startedAtEpochMs = 0
   #arrivals = 0
   #iterations = 0
   #isQuiet = true
@@ -74,6 +78,7 @@ export class PauseDetector {
     if (this.isCatchingUp) return
     this.isCatchingUp = true
     this.#startedAtMs = ranAtMs
+    this.#startedAtEpochMs = Math.floor(this.#clock.epochMs() - this.waitedMs)
     this.#arrivals = 0
     setImmediate(this.#iterationEnds)
   }
@@ -88,9 +93,9 @@ export class PauseDetector {
     return this.#pausedMs - (this.isCatchingUp ? this.#latestPauseMs : 0)
   }
 
-  /** Returns the place of a chunk among all input that has waited through the pause, or 0. */
-  nextArrival(): number {
-    return this.isCatchingUp ? this.#arrivals++ : 0
+  /** Returns when a chunk that is read now has arrived at the earliest. Undefined if it has waited through no pause. */
+  nextArrival(): PausedArrival | undefined {
+    return this.isCatchingUp ? { epochMs: this.#startedAtEpochMs, place: this.#arrivals++ } : undefined
   }
 
   /** Call this for each new connection. */

@@ -13,6 +13,7 @@
 import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type { LateStamps } from '../../model/requests.ts'
+import type { PausedArrival } from '../pause-detector.ts'
 
 /** New input always counts as new once the connection remembers this many writes. */
 const ownWritesMax = 32 * 1024
@@ -42,11 +43,11 @@ export class ConnectionStamps implements LateStamps {
   /**
    * Call this for each chunk of input. If the connection `isBehind`, the chunk has waited in the
    * socket, and the client may have closed meanwhile. It then keeps the time of the earlier input.
-   * After a pause, the chunk may have waited for `waitedMs`, and has a `place` among the others.
    */
-  onInput(isBehind: boolean, waitedMs = 0, place = 0): void {
+  onInput(isBehind: boolean, paused?: PausedArrival): void {
     // The clock has whole milliseconds. The middle of one is above the stamps that were taken in it.
-    const nowUs = 1000 * Math.floor(this.#clock.epochMs() - waitedMs) + 500 + Math.min(place, placeMax)
+    const nowUs =
+      1000 * Math.floor(paused?.epochMs ?? this.#clock.epochMs()) + 500 + Math.min(paused?.place ?? 0, placeMax)
     const count = this.#ownWrites.length / 2
     if (isBehind && count < ownWritesMax && nowUs - this.#inputUs < 1000 * Limits.timeoutMsDefault) return
     this.#inputUs = Math.max(nowUs, this.#latestOwnUs)

@@ -2,6 +2,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { EpochMs, MonotonicMs } from '../../../src/base/ids.ts'
 import { Limits } from '../../../src/config.ts'
+import type { Clock } from '../../../src/env.ts'
+import { PauseDetector } from '../../../src/server/pause-detector.ts'
 import { ConnectionStamps } from '../../../src/server/redis/late-stamps.ts'
 
 /** Returns the stamps of a connection that has got input at these times, and was behind if `isBehind`. */
@@ -24,9 +26,19 @@ test('A late write has the time of the last input, or of the one before a backlo
 
 test('Input that has waited through a pause has the time of its start, in the order of its arrival', () => {
   const [first, second] = [stampsAfter([10_000], false), stampsAfter([10_000], false)]
-  first.onInput(false, 600, 0)
-  second.onInput(false, 600, 1)
-  assert.deepEqual([msOf(first, 1), second.stampUsOf(1) - first.stampUsOf(1)], [10_400, 1])
+  let nowMs = 10_400.2
+  let pausedMs = 0
+  const clock = { monotonicMs: () => nowMs - 0.5, epochMs: () => Math.floor(nowMs) } as Clock
+  const detector = new PauseDetector(clock, { pausedMs: () => pausedMs, tick() {} } as never)
+  detector.start()
+  ;[nowMs, pausedMs] = [11_000.3, 600]
+  detector.poll()
+  first.onInput(false, detector.nextArrival())
+  // The wall clock has whole milliseconds, so it has not advanced.
+  nowMs += 0.6
+  second.onInput(false, detector.nextArrival())
+  detector.stop()
+  assert.deepEqual([msOf(first, 1), second.stampUsOf(1) - first.stampUsOf(1)], [10_399, 1])
 })
 
 test('A late write follows the earlier writes of its connection, but only those of its key', () => {
