@@ -11,6 +11,8 @@ import type { ClusterMember } from '../member.ts'
 import type { LifecycleOptions } from './lifecycle-options.ts'
 
 const probeIntervalMs = 500
+/** The cluster may have removed a member while this node was away. It has this long to learn that. */
+const catchUpMs = 3000
 
 /** Returns the members, and the evicted nodes whose place no other node has taken. */
 export function expectedNodesOf(topology: Topology): readonly { readonly nodeId: string; readonly address: string }[] {
@@ -20,7 +22,7 @@ export function expectedNodesOf(topology: Topology): readonly { readonly nodeId:
 
 export class AbsentMembers {
   readonly #network: LifecycleOptions['network']
-  #nextProbeMs = 0
+  #nextProbeMs: number | undefined
   #probes = 0
 
   constructor(network: LifecycleOptions['network']) {
@@ -31,6 +33,7 @@ export class AbsentMembers {
   tick(member: ClusterMember, nowMs: number): void {
     // The stored topology, because the member may not use it before other members have responded.
     const { topology } = member.topologyLog
+    this.#nextProbeMs ??= nowMs + catchUpMs
     if (nowMs < this.#nextProbeMs || topology === undefined) return
     this.#nextProbeMs = nowMs + probeIntervalMs
     const network = this.#network()

@@ -378,6 +378,23 @@ for (const [absence, goAway] of Object.entries(absences))
       assert.throws(() => empty.start(flags), { message: /expects a member of cluster/ })
   })
 
+test('A member that has missed a removal does not stop a new cluster at that address (slow)', () => {
+  using cluster = new LifecycleCluster('missed removal')
+  const [first] = grownFromOne(cluster)
+  const [away, gone] = [cluster.add({ join: ['n0'] }), cluster.add({ join: ['n0'] })]
+  cluster.settle(cluster.nodes)
+  away.retire()
+  gone.retire()
+  cluster.pass(10_000)
+  assert.ifError(cluster.wait(first.change({ type: 'remove', nodeIds: [gone.nodeId], force: true })).error)
+  cluster.allowsOtherClusters = true
+  const other = cluster.add({ address: gone.address })
+  cluster.until('it serves', () => other.state === 'serving')
+  away.start()
+  cluster.pass(10_000)
+  assert.equal(other.state, 'serving')
+})
+
 test('A cluster of several nodes does not stop for a member of a former one, which stops instead (slow)', () => {
   using cluster = new LifecycleCluster('former')
   const former = grownFromOne(cluster)
@@ -386,7 +403,7 @@ test('A cluster of several nodes does not stop for a member of a former one, whi
   const nodes = [cluster.add({ address: 'n0' }), cluster.add({ join: ['n0'] })]
   cluster.until('both serve', () => nodes.every(({ state }) => state === 'serving'))
   former[1].start()
-  cluster.pass(3000)
+  cluster.until('it has stopped', () => former[1].failure !== undefined)
   assert.match(former[1].failure!.message, /^Cannot join n0: the data directory belongs to cluster/)
   assert.equal(nodes[0]!.state, 'serving')
 })
