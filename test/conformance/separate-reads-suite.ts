@@ -98,10 +98,16 @@ export function separateReadsSuite(name: string, open: () => Store): void {
         // The key is absent for the first call, and present for the second.
         for (const _ of [1, 2])
           await strong.transaction((tx) => read(strong, key, store).then(() => tx.put(key, ++runs)), patient)
-        assert.equal(runs, /count|check|update/.test(kind) ? 4 : 2, kind)
+        assert.equal(runs, /check|update/.test(kind) ? 4 : 2, kind)
       }
     },
   )
+
+  separateTest('may count keys, and then write one that is new in each run', async (strong) => {
+    let runs = 0
+    await strong.transaction(async (tx) => tx.put(`{counted}${++runs}`, await strong.count({ prefix: '{counted}' })))
+    assert.deepEqual([runs, await numberAt(strong, '{counted}1')], [1, 0])
+  })
 
   separateTest('may write a key that its list has not reached', async (strong) => {
     await strong.batch(['a', 'b'].map((name) => ({ op: 'put', key: `unreached ${name}`, value: 1 })))

@@ -476,10 +476,14 @@ export class StoreBucket<Content = unknown, Input = InputOf<Content>> implements
   async count(options: CountOptions = {}): Promise<number> {
     if (this.#needsTrace()) return this.#traced('count', [options])
     optionsOf.count.check(options)
-    this.#separate('count')?.recordRange(options)
-    return await this.#transport.keepOpen((transport) =>
-      new ListPages(transport, { ...options, values: false }).count(options.timeoutMs),
-    )
+    const request = { ...options, values: false }
+    const count = (): Promise<number> =>
+      this.#transport.keepOpen((transport) => new ListPages(transport, request).count(request.timeoutMs))
+    const separate = this.#separate('count')
+    separate?.recordRange(options)
+    const keys = await count()
+    if (separate !== undefined) separate.repeat = async () => (await count()) === keys
+    return keys
   }
 
   #needsTrace(): boolean {

@@ -61,6 +61,8 @@ export class SeparateCall {
   readonly method: string
   /** Defined if the call reads a range. Takes an `idOfKey`. */
   covers: ((id: string) => boolean) | undefined
+  /** Repeats a read whose result tells nothing about single keys. Resolves whether the result is the same. */
+  repeat: (() => Promise<boolean>) | undefined
   readonly #runs: readonly SeparateCalls[]
 
   constructor(bucket: BucketOfStore, method: string, runs: readonly SeparateCalls[]) {

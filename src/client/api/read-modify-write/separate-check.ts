@@ -8,12 +8,19 @@
  *
  * Some reads have no version: `getSync` returns only bytes, and a list says nothing about the keys
  * that it leaves out. The check then reads the key, and asks whether that state explains the result.
- * If it cannot tell, as after `count`, the function runs again, and the condition is the version that
- * the key had before that run.
+ * A `count` is repeated after that read, and must give the same result. If the check still cannot tell,
+ * the function runs again, and the condition is the version that the key had before that run.
  */
 import type { FoundValues } from '../results.ts'
 import type { OwnKey } from '../to-bytes.ts'
-import { absent, type BucketOfStore, type ReadVersion, type SeparateUse, versionOf } from './separate-calls.ts'
+import {
+  absent,
+  type BucketOfStore,
+  type ReadVersion,
+  type SeparateCall,
+  type SeparateUse,
+  versionOf,
+} from './separate-calls.ts'
 import type { Guard, TransactionKey } from './transaction-key.ts'
 
 /** The separate reads of each key that a function has then written. */
@@ -57,7 +64,8 @@ export class SeparateCheck {
   /** Returns the condition for each key, or undefined if the function must run again. */
   async guardsOf(reads: SeparateReads): Promise<Map<TransactionKey, Guard> | undefined> {
     const keys = [...reads.keys()]
-    const versions = await Promise.all(keys.map((used) => this.#versionOf(used, reads.get(used)!)))
+    const toRepeat = new Set<SeparateCall>()
+    const versions = await Promise.all(keys.map((used) => this.#versionOf(used, reads.get(used)!, toRepeat)))
     const guards = new Map<TransactionKey, Guard>()
     for (const [index, used] of keys.entries()) {
       const version = versions[index]
@@ -66,18 +74,26 @@ export class SeparateCheck {
       if (used.differsFrom(guard)) return undefined
       guards.set(used, guard)
     }
+    // The function may have closed the client of such a call.
+    for (const { repeat } of toRepeat) if (!(await repeat!().catch(() => false))) return undefined
     return guards
   }
 
-  /** Returns the version of a key that explains all its reads, if there is one. */
-  async #versionOf({ id, key }: TransactionKey, reads: readonly SeparateUse[]): Promise<ReadVersion | undefined> {
+  /** Returns the version of a key that explains all its reads, if there is one and the calls in `toRepeat` agree. */
+  async #versionOf(
+    { id, key }: TransactionKey,
+    reads: readonly SeparateUse[],
+    toRepeat: Set<SeparateCall>,
+  ): Promise<ReadVersion | undefined> {
     const { version } = reads[0]!
     if (reads.every(this.#isVersioned)) return reads.every((read) => read.version === version) ? version : undefined
     const before = this.#before.get(id)
     const current = before ?? (await this.#read(key))
     if (reads.some((read) => contradicts(this.#bucket, read, current))) return undefined
-    if (before === undefined)
-      for (const read of reads) if (!(await this.#isExplained(key, read, current))) return undefined
+    for (const read of before === undefined ? reads : []) {
+      if (read.call.repeat !== undefined) toRepeat.add(read.call)
+      else if (!(await this.#isExplained(key, read, current))) return undefined
+    }
     return versionIn(current)
   }
 
