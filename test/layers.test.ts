@@ -307,7 +307,7 @@ test('Layers: code on the thread of an application takes clocks and timers from 
 
 test('Layers: adapters use only the public interface of a store, and no package', () => {
   const allowed =
-    /^(node:|\.\/|(\.\.\/)+(api\/(store|back-pressure\/own-queues)|base\/errors|base\/option-validator|os\/real-time|config)\.ts$)/
+    /^(node:|\.\/|(\.\.\/)+(api\/(store|same-store|back-pressure\/own-queues)|base\/errors|base\/option-validator|os\/real-time|config)\.ts$)/
   const adapters = files.filter((file) => isIn(file, 'client/adapters'))
   assert.ok(adapters.length > 5)
   for (const file of adapters) for (const target of importsOf(file)) assert.match(target, allowed, file)

@@ -16,6 +16,7 @@
  *
  * @module sunwise/client
  */
+import { endpointsOfOpenClients } from './api/same-store.ts'
 import '../os/require-node.ts'
 import { parseDurationMs, roundMs } from '../base/duration.ts'
 import { type Outcome, SunwiseError } from '../base/errors.ts'
@@ -108,7 +109,12 @@ export function connect(first: unknown, others?: object): Client {
   }
   const { endpoints, connectionsMax = connectionsMaxDefault, attemptsMax = attemptsMaxDefault } = options
   const limits = { connectionsMax, attemptsMax, ...(timeoutMs && { timeoutMs }) }
-  return new HttpStore(new HttpClient({ endpoint: endpoints, credentials: options, ...limits }))
+  const client = new HttpStore(new HttpClient({ endpoint: endpoints, credentials: options, ...limits }))
+  endpointsOfOpenClients.set(
+    client,
+    [endpoints].flat().map((each) => String(each).replace(/\/$/, '')),
+  )
+  return client
 }
 
 /** A bucket as the server describes it. */
@@ -192,6 +198,7 @@ class HttpStore extends StoreBucket implements Client {
 
   /** Closes all connections once the writes have ended. Reads that are still in progress fail with CLOSED. */
   close(): Promise<void> {
+    endpointsOfOpenClients.delete(this)
     return tracePromise(newTrace('close'), () => this.#http[Symbol.asyncDispose]())
   }
 

@@ -4,22 +4,25 @@
  * that is the same in every process, so the second one is refused until it has a `prefix`.
  */
 import { SunwiseError } from '../../base/errors.ts'
+import { isSameStore } from '../api/same-store.ts'
 import type { Store } from '../api/store.ts'
 import type { KeySpace } from './key-space.ts'
 
-/** The key space that holds each pair of bucket and prefix. */
-const holders = new WeakMap<Store, Map<string, KeySpace>>()
+/** A pair of bucket and prefix in a store. The references are weak, so that a hold keeps no store alive. */
+type Hold = { readonly store: WeakRef<Store>; readonly name: string; readonly keys: WeakRef<KeySpace> }
 
-const nameOf = ({ bucket, prefix }: KeySpace): string => `${bucket.name} ${prefix}`
+let holds: readonly Hold[] = []
 
 /** @throws BAD_CONFIG with the message `refusal` if another key space holds the prefix */
 export function holdPrefix(store: Store, keys: KeySpace, refusal: string): void {
-  const ofStore = holders.get(store) ?? new Map<string, KeySpace>()
-  if ((ofStore.get(nameOf(keys)) ?? keys) !== keys) throw new SunwiseError('BAD_CONFIG', refusal)
-  holders.set(store, ofStore.set(nameOf(keys), keys))
+  if (holds.some((hold) => hold.keys.deref() === keys)) return
+  const name = `${keys.bucket.name} ${keys.prefix}`
+  holds = holds.filter((hold) => hold.store.deref() !== undefined)
+  if (holds.some((hold) => hold.name === name && isSameStore(hold.store.deref()!, store)))
+    throw new SunwiseError('BAD_CONFIG', refusal)
+  holds = [...holds, { store: new WeakRef(store), name, keys: new WeakRef(keys) }]
 }
 
-export function releasePrefix(store: Store, keys: KeySpace): void {
-  const ofStore = holders.get(store)
-  if (ofStore?.get(nameOf(keys)) === keys) ofStore.delete(nameOf(keys))
+export function releasePrefix(keys: KeySpace): void {
+  holds = holds.filter((hold) => hold.keys.deref() !== keys)
 }

@@ -85,7 +85,7 @@ export function unstorageDriver(store: Store, options: AdapterOptions = {}) {
     },
 
     dispose() {
-      releasePrefix(store, keys)
+      releasePrefix(keys)
       disposal.abort()
       disposal = new AbortController()
     },

@@ -8,6 +8,7 @@ import {
   fastifyRateLimitStore,
 } from '../../../src/client/adapters/rate-limit.ts'
 import type { Store } from '../../../src/client/api/store.ts'
+import { connect } from '../../../src/client/connect.ts'
 import { anotherProcess, runChecks } from './stores.ts'
 
 const windowMs = 600_000
@@ -110,3 +111,15 @@ test('Rate limiters share a count only if they are meant to (slow)', (t) =>
       assert.deepEqual([await count('/a', 5, 1), await count('/b', 6, 1), await count('/c', 5, 2)], [1, 2, 1])
     },
   }))
+
+test('A second limiter needs a prefix also on another open client of the same server', async () => {
+  const start = (client: Store): void => expressRateLimitStore(client).init({ windowMs, limit: 5 })
+  await using first = connect('http://127.0.0.1:1')
+  await using second = connect(['http://127.0.0.1:2', new URL('http://127.0.0.1:1')])
+  await using elsewhere = connect('http://127.0.0.1:3')
+  start(first)
+  start(elsewhere)
+  assert.throws(() => start(second), needs('prefix'))
+  await first.close()
+  start(second)
+})
