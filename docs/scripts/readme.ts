@@ -42,6 +42,7 @@ import { unsupportedCommands } from '../../src/server/redis/commands/unsupported
 import { program } from '../../test/support/test-process.ts'
 import { evidenceTable, readEvidence } from './evidence.ts'
 import { readFailures } from './failures.ts'
+import { indexPlanText } from './index-sizing.ts'
 import {
   coverageTable,
   healingTable,
@@ -883,6 +884,7 @@ export async function generatedSections(): Promise<Readonly<Record<string, strin
     'copy-stages': stageTable(benchmarks),
     'moving-data': movingDataTables(benchmarks),
     'sign-up': signUpText(benchmarks),
+    'index-plan': indexPlanText(),
     large: largeTable(readLarge(root)),
     billion: billionTable(readLarge(root)),
     ...Object.fromEntries(runNames.map((name) => [name, runSection(name)])),

@@ -8,7 +8,6 @@ import { assert } from '../../../../base/assert.ts'
 import { SunwiseError } from '../../../../base/errors.ts'
 import { type BufferAllocator, plainAllocator } from '../../../../base/memory/buffer-allocator.ts'
 import type { Crc32, DiskFile } from '../../../../env.ts'
-import { sizeAt } from '../../record.ts'
 import type { PartitionRange } from '../partition-range.ts'
 import {
   type BlockCodec,
@@ -179,16 +178,6 @@ export class TableIterator {
     return this.#record + 1 === this.#records
   }
 
-  /** The outline in the current block, or undefined if it has none. @throws TABLE_CORRUPT */
-  get storedOutline(): Uint8Array | undefined {
-    const block = this.#nextBlock - 1
-    const start = this.#startInPortion(block)
-    if (!hasOutline(this.#portionI32, start)) return undefined
-    this.#check(block, isBlockOutline)
-    const outline = start + blockHeaderBytes
-    return this.#portionU8.subarray(outline, outline + sizeAt(this.#portionI32, outline))
-  }
-
   /** Returns where a record of the current block starts. */
   #startOf(record: number): number {
     if (record === 0) return this.#payload
@@ -235,8 +224,9 @@ export class TableIterator {
     const start = this.#startInPortion(block)
     const u8 = this.#portionU8
     const i32 = this.#portionI32
-    const isOutline = neededBytes < bytes
-    this.#check(block, isOutline ? isBlockOutline : isBlock)
+    const isOutline = neededBytes < bytes && hasOutline(i32, start)
+    if (!isOutline) this.#check(block, isBlock)
+    if (hasOutline(i32, start)) this.#check(block, isBlockOutline)
     this.partition = blockPartition(i32, start)
     this.#records = blockRecords(i32, start)
     const rawBytes = blockRawBytes(i32, start)

@@ -4,7 +4,7 @@
  * They allocate nothing, and any thread may call them while the memory belongs to the table.
  */
 
-import { compareBytes, isSameBytes } from '../../../../base/bytes.ts'
+import { isSameBytes } from '../../../../base/bytes.ts'
 import { SunwiseError } from '../../../../base/errors.ts'
 import { type BufferAllocator, plainAllocator } from '../../../../base/memory/buffer-allocator.ts'
 import { Limits, StorageLimits } from '../../../../config.ts'
@@ -12,6 +12,7 @@ import type { Crc32, DiskFile } from '../../../../env.ts'
 import type { ActorId } from '../../../../model/versions/version-set.ts'
 import { filterLineBytes, mayContain } from './bloom-filter.ts'
 import { isLeafDirectoryValid } from './leaf-index.ts'
+import { compareTail, copyTail, inlineBytes, tailBytesAt } from './separator-tails.ts'
 import {
   blockBytesWanted,
   blockHeaderBytes,
@@ -390,14 +391,14 @@ export function separatorOf(meta: Int32Array, partition: number, block: number):
   const entry = meta[MetaWord.index]! + block * indexEntryWords
   const length = meta[entry + 3]!
   const tailAt = length - longSeparator
-  const restBytes = length < longSeparator ? length : heap[tailAt]! | (heap[tailAt + 1]! << 8)
+  const restBytes = length < longSeparator ? length : inlineBytes + tailBytesAt(heap, 0, tailAt)
   const [prefixAt, prefixBytes] = [meta[directory + 1]!, meta[directory + 2]!]
   const sortKey = new Uint8Array(prefixBytes + Math.max(8, restBytes))
   const view = new DataView(sortKey.buffer)
   sortKey.set(heap.subarray(prefixAt, prefixAt + prefixBytes))
   view.setInt32(prefixBytes, meta[entry + 1]!)
   view.setInt32(prefixBytes + 4, meta[entry + 2]!)
-  if (restBytes > 8) sortKey.set(heap.subarray(tailAt + 2, tailAt + 2 + restBytes - 8), prefixBytes + 8)
+  if (tailAt >= 0) copyTail(heap, 0, tailAt, restBytes - inlineBytes, sortKey, prefixBytes + inlineBytes)
   return { bucketId: view.getUint32(0), key: sortKey.subarray(4, prefixBytes + restBytes) }
 }
 
@@ -414,12 +415,11 @@ function isLongerAfter(
 ): boolean {
   if (length < longSeparator) return length > wantedBytes
   if (wantedBytes <= 8) return true
-  const at = heap + length - longSeparator
-  const bytes = u8[at]! | (u8[at + 1]! << 8)
+  const tail = length - longSeparator
   // The bucket id takes the first four bytes of a sort key, so from here on only key bytes are
   // left.
   const from = keyStart + prefixBytes + 8 - 4
-  return compareBytes(u8, at + 2, at + 2 + bytes - 8, key, from, keyStart + keyBytes) > 0
+  return compareTail(u8, heap, tail, tailBytesAt(u8, heap, tail), key, from, keyStart + keyBytes) > 0
 }
 
 /** Returns four bytes of a sort key as a big-endian number, with zeros after its end. */

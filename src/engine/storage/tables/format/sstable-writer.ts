@@ -23,6 +23,7 @@ import { addToFilter, filterLineBytes, filterLines, filterProbes, filterSeed } f
 import { KeySampler } from './key-sample.ts'
 import { LeafIndexWriter } from './leaf-index-writer.ts'
 import { RangeFilterBuilder } from './range-filter.ts'
+import { SharingTailWriter, TailWriter } from './separator-tails.ts'
 import {
   type BlockCodec,
   blockBytesWanted,
@@ -83,6 +84,12 @@ export type TableWriterOptions = {
 /** Describes a finished table. */
 export type WrittenTable = Omit<TableStats, 'tableId' | 'retainedTombstones' | 'deadBytes'>
 
+/** The bytes [at, at + bytes) of the heap. */
+type StoredPrefix = { readonly at: number; readonly bytes: number }
+
+const noPrefix: StoredPrefix = { at: 0, bytes: 0 }
+/** A partition stores its own prefix only if that takes at most this many bytes for each of its blocks. */
+const prefixBytesPerBlockMax = 8
 const portionBytes = 256 * 1024
 /** Words in one chunk of `#hashes`. */
 const hashWords = 8192
@@ -128,6 +135,9 @@ export class TableWriter {
   readonly #index: WordBuffer
   #directory: number[] = []
   readonly #heap = new ByteWriter(4096)
+  readonly #tails: TailWriter
+  /** The prefix that was added to the heap last. */
+  #prefix: StoredPrefix = noPrefix
   /** Filter hashes, two words each. They are in chunks, because a table may have millions of keys. */
   readonly #hashes: Int32Array[] = []
   #hashCount = 0
@@ -145,6 +155,7 @@ export class TableWriter {
   constructor(options: TableWriterOptions) {
     this.#options = options
     this.#format = options.format ?? 8
+    this.#tails = this.#format > 8 ? new SharingTailWriter(this.#heap) : new TailWriter(this.#heap)
     this.#memory = options.memory ?? plainAllocator
     this.#u8 = this.#memory.allocate(portionBytes + sharedBlockBytesMax)
     this.#i32 = new Int32Array(this.#u8.buffer)
@@ -447,16 +458,34 @@ export class TableWriter {
   #endPartition(): void {
     if (this.#blockRecords > 0) this.closeBlock()
     const separators = this.#separators
-    const prefixBytes = this.#commonPrefix()
-    const prefixAt = prefixBytes === 0 ? 0 : this.#heap.length
-    if (prefixBytes > 0) this.#heap.raw(separators.subarray(0, prefixBytes))
+    const { at: prefixAt, bytes: prefixBytes } = this.#storePrefix(this.#commonPrefix())
     this.#directory.push(this.#partitionBlock, prefixAt, prefixBytes)
     const index = this.#index.i32
     for (let position = 0; position < this.#separatorEnds.length; position++) {
       const end = this.#separatorEnds[position]!
       const start = position === 0 ? end : this.#separatorEnds[position - 1]! + prefixBytes
-      storeSeparator(index, (this.#partitionBlock + position) * indexEntryWords, separators, start, end, this.#heap, 0)
+      storeSeparator(index, (this.#partitionBlock + position) * indexEntryWords, separators, start, end, this.#tails)
     }
+  }
+
+  /**
+   * Returns the prefix for the open partition, whose separators share `bytes`. A flush has few blocks
+   * of each partition, so their prefixes could be most of its index. Such a partition takes as much
+   * of the previous prefix as matches.
+   */
+  #storePrefix(bytes: number): StoredPrefix {
+    if (bytes === 0) return noPrefix
+    const previous = this.#prefix
+    if (this.#format > 8 && previous !== noPrefix) {
+      const heap = this.#heap.written
+      let same = 0
+      while (same < Math.min(bytes, previous.bytes) && heap[previous.at + same] === this.#separators[same]) same++
+      const isTooLong = bytes > prefixBytesPerBlockMax * this.#separatorEnds.length
+      if (same === bytes || isTooLong) return { at: previous.at, bytes: same }
+    }
+    this.#prefix = { at: this.#heap.length, bytes }
+    this.#heap.raw(this.#separators, 0, bytes)
+    return this.#prefix
   }
 
   /**

@@ -1,7 +1,7 @@
 /**
  * An SSTable is an immutable file of records (record.ts), sorted by (partition, bucket id, key
  * bytes). Each key occurs once. Numbers are little-endian. This is format 9. Format 8 differs only
- * in that it has no outlines, and the magic 'SWM1' in its meta.
+ * in that it has no outlines, no shared tails of separators, and the magic 'SWM1' in its meta.
  *
  *   file    head | blocks | leaf blocks (leaf-index.ts) | meta | foot
  *
@@ -55,17 +55,18 @@
  *
  * Each block has a separator: the shortest prefix of its first sort key that is greater than every
  * sort key of the block before. The first block of a partition has the empty separator. The
- * directory stores the prefix that all separators of a partition share. The index stores the rest:
+ * directory stores a prefix that all separators of a partition share. The index stores the rest:
  * its first eight bytes, big-endian in two words and padded with zeros, and its length. If the rest
- * is longer than eight bytes, `length` is `longSeparator` plus a heap offset, where the heap has
- * its u16 length and its bytes from the ninth on.
+ * is longer than eight bytes, `length` is `longSeparator` plus the heap offset of its tail
+ * (separator-tails.ts).
  *
  * Each record replaces all older records of its key.
  */
-import { type ByteWriter, pad4 } from '../../../../base/bytes.ts'
+import { pad4 } from '../../../../base/bytes.ts'
 import { idOf } from '../../../../base/ids.ts'
 import type { Crc32 } from '../../../../env.ts'
 import { keyBytesAt, recordHeaderBytes, sizeAt } from '../../record.ts'
+import { inlineBytes, type TailWriter } from './separator-tails.ts'
 
 /** The formats that this program reads and writes. */
 export type TableFormat = 8 | 9
@@ -151,7 +152,7 @@ export function sortByte(bucketId: number, u8: Uint8Array, keyStart: number, ind
 
 /**
  * Stores `bytes[start, end)`, a separator without its prefix, in the index entry at word `entry`.
- * The rest of a long one is appended to `heap`, which begins at `heapOffset` of the meta's heap.
+ * The tail of a long one goes to `tails`.
  */
 export function storeSeparator(
   index: Int32Array,
@@ -159,16 +160,12 @@ export function storeSeparator(
   bytes: Uint8Array,
   start: number,
   end: number,
-  heap: ByteWriter,
-  heapOffset: number,
+  tails: TailWriter,
 ): void {
   index[entry + 1] = bigEndianWord(bytes, start, end)
   index[entry + 2] = bigEndianWord(bytes, start + 4, end)
-  index[entry + 3] = end - start
-  if (end - start <= 8) return
-  index[entry + 3] = longSeparator + heapOffset + heap.length
-  heap.u16(end - start)
-  heap.raw(bytes, start + 8, end - start - 8)
+  const isLong = end - start > inlineBytes
+  index[entry + 3] = isLong ? longSeparator + tails.add(bytes, start + inlineBytes, end) : end - start
 }
 
 /** Returns four bytes as a big-endian word, with zeros from `end` on. */

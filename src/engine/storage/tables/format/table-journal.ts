@@ -19,7 +19,7 @@
  *   piece table: (pieces + 1) x { first block, word of its filter }; the extra entry ends the last
  */
 
-import { ByteWriter, compareBytes, copyBytes, u32At } from '../../../../base/bytes.ts'
+import { ByteWriter, compareBytes, u32At } from '../../../../base/bytes.ts'
 import type { KeyHash } from '../../../../base/hashing/key-hash.ts'
 import { type BufferAllocator, plainAllocator } from '../../../../base/memory/buffer-allocator.ts'
 import { StorageLimits } from '../../../../config.ts'
@@ -29,6 +29,7 @@ import { indexBytesOf } from '../table-memory.ts'
 import type { TableStats } from '../table-stats.ts'
 import { filterLineBytes, mayContain } from './bloom-filter.ts'
 import { joinKeySamples } from './key-sample.ts'
+import { copyTail, inlineBytes, TailWriter, tailBytesAt } from './separator-tails.ts'
 import {
   directoryEntryWords,
   indexEntryWords,
@@ -165,21 +166,22 @@ function joinIndexes(
   const keepsFirst = isJoined(first) && prefixOf(first).length === prefix.length
   const kept = keepsFirst ? heapOf(first).subarray(0, first[MetaWord.keySample]) : prefix
   const added = new ByteWriter()
+  const tails = new TailWriter(added, kept.length)
   const separator = new Uint8Array(4 + StorageLimits.storedKeyBytesMax + 8)
   const view = new DataView(separator.buffer)
   const index = metas.map((meta) => {
     const own = sectionOf(meta, 'index', meta[MetaWord.blocks]! * indexEntryWords)
     if (meta === first && keepsFirst) return own
     const [entries, heap, least, ownPrefix] = [own.slice(), heapOf(meta), leastKeyOf(meta), prefixOf(meta)]
-    if (meta !== first) storeSeparator(entries, 0, least, prefix.length, least.length, added, kept.length)
+    if (meta !== first) storeSeparator(entries, 0, least, prefix.length, least.length, tails)
     separator.set(ownPrefix)
     for (let entry = indexEntryWords; entry < own.length; entry += indexEntryWords) {
       const tail = own[entry + 3]! - longSeparator
-      const restBytes = tail < 0 ? own[entry + 3]! : heap[tail]! | (heap[tail + 1]! << 8)
+      const restBytes = tail < 0 ? own[entry + 3]! : inlineBytes + tailBytesAt(heap, 0, tail)
       view.setInt32(ownPrefix.length, own[entry + 1]!)
       view.setInt32(ownPrefix.length + 4, own[entry + 2]!)
-      if (tail >= 0) copyBytes(heap, tail + 2, separator, ownPrefix.length + 8, restBytes - 8)
-      storeSeparator(entries, entry, separator, prefix.length, ownPrefix.length + restBytes, added, kept.length)
+      if (tail >= 0) copyTail(heap, 0, tail, restBytes - inlineBytes, separator, ownPrefix.length + inlineBytes)
+      storeSeparator(entries, entry, separator, prefix.length, ownPrefix.length + restBytes, tails)
     }
     return entries
   })

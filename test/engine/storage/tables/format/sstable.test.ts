@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict'
+import { createHash } from 'node:crypto'
 import { test } from 'node:test'
 import type { SunwiseError } from '../../../../../src/base/errors.ts'
 import { PoolingAllocator } from '../../../../../src/base/memory/buffer-allocator.ts'
@@ -398,4 +399,20 @@ test('SSTable: the file format does not change', () => {
       'AAAQAwAAAAAgAAAAEAAAAwAAAAAAAAAAEARQAAAAIAJAAAAAAAAAAAAAAABQBhbHBoYQQAMAAAAABQXBijAQAABQBnYW1tYQAAAAFhbHBoYQAA' +
       'AAJnYW1tYQAAAABTV0YxX777+EQBAAAAAAAAAAIAAAgAAADvzauJZ0UjAQ==',
   )
+})
+
+test('SSTable: format 9 has a fixed encoding of outlines, shared prefixes and shared tails', () => {
+  const paths = ['a/', 'b/long-directory-that-all-keys-share/1', 'b/long-directory-that-all-keys-share/2']
+  const large = valueSet(new Uint8Array(8200).fill(7), { expiresAtMs: 1_800_000_000_000 })
+  const entries = [2, 3].flatMap((partition) =>
+    paths.map((key) => ({ partition, bucketId: 1, key: textBytes(key), set: large })),
+  )
+  const { disk, path } = writeTable(entries, { format: 9, hasLeafIndex: true })
+  const file = Buffer.from(disk.contentsOf(path))
+  // The head of the file, and the first block up to its payload.
+  assert.equal(
+    file.toString('base64', 0, 96),
+    'U1dUMQkAAADvzauJZ0UjAQAAAAAAAAAAAAAAAAAAAABnGTpdcCAAAAAAAAABgAIA782riQAAAAAkAAAAIAACAAEAAAAFAAAAAQAAAAAAAABhLwAAAFBcGKMBAABaQsml',
+  )
+  assert.equal(createHash('sha256').update(file).digest('base64'), 'Lq2ps8SmSZFmSa0IEQAVrw8XaiW7lfLSgddyHzRfA28=')
 })
