@@ -4,10 +4,11 @@
  * readers can find it in a table. So a key that is found in neither was absent when memory was
  * read.
  *
- * A compaction drops records that are deleted in memory, which can uncover an older record in
- * another table. So a search of the tables counts only if their view is the same as before memory
- * was read. Otherwise the read starts again. The reader compares the view's version with that of
- * the thread's previous search, so the check adds no cost to a read that ends in memory.
+ * A compaction drops records that are replaced or deleted in memory, which can uncover an older
+ * record in another table, or leave none. So a search of the tables counts only if their view is
+ * the same as before memory was read. Otherwise the read starts again. The reader compares the
+ * view's version with that of the thread's previous search, so the check adds no cost to a read
+ * that ends in memory.
  *
  * A read that would block on a slow disk returns `notResident`. The caller then loads the block
  * through `tables`, and repeats the read with it.
@@ -68,6 +69,11 @@ export class ShardReader extends MemtableReader implements KeyReader {
     this.#dots = new SharedDots(memory.dots)
   }
 
+  /** Whether the shard has had no tables since this thread's previous search. */
+  get #hadNoTables(): boolean {
+    return this.tables.isEmpty && this.tables.currentVersion === this.tables.version
+  }
+
   isResyncing(partition: number): boolean {
     return this.tables.flags.isResyncing(partition)
   }
@@ -103,7 +109,7 @@ export class ShardReader extends MemtableReader implements KeyReader {
     this.isFromTable = false
     if (seesLaterWrites || loaded.length === 0 || loaded.at(-1)!.version !== version) {
       const result = super.readRecord(partition, hash, bucketId, key, keyStart, keyBytes, i32)
-      if (result !== ReadResult.absent || finder.isEmpty) return result
+      if (result !== ReadResult.absent || this.#hadNoTables) return result
     }
     const found = finder.seek(partition, bucketId, key, keyStart, keyBytes, loaded)
     if (finder.version !== version)
@@ -174,7 +180,7 @@ export class ShardReader extends MemtableReader implements KeyReader {
     at: number,
   ): number {
     const result = super.readValue(partition, hash, bucketId, key, keyStart, keyBytes, u8, i32, at)
-    if (result !== ReadResult.absent || this.tables.isEmpty) return result
+    if (result !== ReadResult.absent || this.#hadNoTables) return result
     const { version } = this.tables
     const found = this.tables.seek(partition, bucketId, key, keyStart, keyBytes)
     if (this.tables.version !== version)

@@ -65,7 +65,7 @@ export class StoreMaintenance {
       purger.isActive ||
       partitions.trees.checker.isChecking ||
       partitions.dropped.isActive ||
-      tables.deletions.isCounting
+      tables.deadSpace.isMeasuring
     const isFreeing = recycler.isBusy || !flusher.isIdle || budget.isDiskFull
     return !isScanning && !isFreeing
   }

@@ -101,6 +101,8 @@ export type ShardFixtureOptions = {
     | undefined
 }
 
+const knownBucketIds = [1, ...Array.from({ length: 50 }, (_, index) => 7 + index)]
+
 type Frame = { readonly thread: number; readonly u8: Uint8Array; readonly i32: Int32Array }
 
 /** The result of a request. Empty until it gets a response. */
@@ -252,8 +254,8 @@ export class ShardFixture {
       ...parts,
       idleThreads: () => compactionThreads - this.runningCompactions,
       buckets: () => ({
-        live: new Set([1, 7].filter((bucket) => !this.options.retiredBuckets?.has(bucket))),
-        below: 8,
+        live: new Set(knownBucketIds.filter((bucket) => !this.options.retiredBuckets?.has(bucket))),
+        below: knownBucketIds.at(-1)! + 1,
       }),
       report: (error) => this.reports.push(error),
     }

@@ -221,20 +221,12 @@ export class MemtableReader {
     return bytes
   }
 
-  /** Whether memory has a tombstone as the newest record of a key. False if the record keeps changing. */
-  isDeleted(
-    partition: number,
-    hash: number,
-    bucketId: number,
-    key: Uint8Array,
-    keyStart: number,
-    keyBytes: number,
-  ): boolean {
+  /** Whether memory has a record of a key. False if the record keeps changing. */
+  has(partition: number, hash: number, bucketId: number, key: Uint8Array, keyStart: number, keyBytes: number): boolean {
     for (let tries = 0; tries < triesMax; tries++) {
       const slab = this.#probe(partition, hash, bucketId, key, keyStart, keyBytes)
       if (slab === ReadResult.unavailable) return false
-      const isTombstone = slab >= 0 && (this.#arena.i32[slab]![this.#recordWord + 3]! & RecordFlag.tombstone) !== 0
-      if (slab !== ReadResult.contended && this.#isUnchanged(partition)) return isTombstone
+      if (slab !== ReadResult.contended && this.#isUnchanged(partition)) return slab >= 0
       this.retries++
     }
     return false

@@ -235,6 +235,11 @@ export class MemoryBudget {
     return this.#indexBytesWanted / this.#indexBytesMax
   }
 
+  /** Whether the filters and indexes of the open tables, with their dead records, take over half of the limit. */
+  get isShortOfIndexMemory(): boolean {
+    return this.#tables.view.bytesUsed > this.#indexBytesMax / 2
+  }
+
   /** Whether table filters and indexes exceed their limit. */
   get isFullOfTables(): boolean {
     return this.#indexBytesWanted > this.#indexBytesMax

@@ -22,7 +22,7 @@ import { TableFiles, type TableFilesOptions } from './table-files.ts'
 import { TableHealth } from './table-health.ts'
 import { type ManifestEntry, rowEdits, type TableEdit, type TableManifest } from './table-manifest.ts'
 import { liveIndex } from './table-memory.ts'
-import { encodeStats, statsKey, type TableStats } from './table-stats.ts'
+import { type DeadShares, encodeStats, statsKey, type TableStats } from './table-stats.ts'
 
 export type CommittedTablesOptions = CatalogTables &
   TableFilesOptions & {
@@ -205,6 +205,19 @@ export abstract class CommittedTables {
     }
     if (this.isCommitting) this.#commits.push(start)
     else start()
+  }
+
+  /** Adds the results of a measurement to the stats. Returns whether any share has changed. */
+  protected setDeadShares(results: ReadonlyMap<string, DeadShares>): boolean {
+    let hasChanged = false
+    for (const [tableId, deadShares] of results) {
+      const stats = this.stats.get(tableId)
+      if (stats === undefined || JSON.stringify(stats.deadShares) === JSON.stringify(deadShares)) continue
+      this.stats.set(tableId, { ...stats, deadShares })
+      hasChanged = true
+    }
+    if (hasChanged) this.#debt = debt(this.manifest, this.stats)
+    return hasChanged
   }
 
   /** Opens the added tables, commits the edit, and publishes it to readers. Undoes everything on an error. */

@@ -23,6 +23,7 @@ export const purgeQuantilesMax = 32
 const timeMsMax = 2 ** 48 - 1
 /** At this number of samples, every second one is dropped. */
 const samplesMax = 2048
+const strideBytesMin = 16
 
 /** Estimates the share of a table's bytes that can be purged at a horizon, from 0 to 1. */
 export function purgeableShare({ share, timesMs }: PurgeTimes, horizonMs: number): number {
@@ -41,7 +42,7 @@ export function postponed({ share, timesMs }: PurgeTimes, horizonMs: number, ret
 export class PurgeTimeSampler {
   /** One time for every `#strideBytes` of transient records. */
   #samples: number[] = []
-  #strideBytes = 16
+  #strideBytes = strideBytesMin
   #transientBytes = 0
   #allBytes = 0
 
@@ -55,6 +56,11 @@ export class PurgeTimeSampler {
       this.#samples = this.#samples.filter((_, index) => index % 2 === 0)
       this.#strideBytes *= 2
     }
+  }
+
+  /** Like `add`, for a record that a sample has drawn `draws` times. */
+  addDraws(draws: number, purgeTimeMs: number): void {
+    this.add(draws * strideBytesMin, purgeTimeMs)
   }
 
   finish(): PurgeTimes {

@@ -21,7 +21,6 @@
 
 import { assert } from '../../../base/assert.ts'
 import { ByteReader, ByteWriter } from '../../../base/bytes.ts'
-import { sumOf } from '../../../base/collections/sum.ts'
 import { isRange, type PartitionRange } from './partition-range.ts'
 import { type PurgeTimes, purgeQuantilesMax, purgeShareUnit } from './purge-times.ts'
 
@@ -45,9 +44,8 @@ export type TableStats = PartitionRange & {
    */
   readonly retainedTombstones: number
   /**
-   * Estimated bytes in older tables that this table's records replace or delete. A compaction with
-   * those tables would free them. If unknown, it is set to `fileBytes`, the maximum, which only
-   * causes some extra compactions.
+   * Bytes in older tables that this table's records replace or delete, if all values had the same
+   * size. It tells how many records are dead (dead-bytes.ts). `deadShares` tells how many bytes are.
    */
   readonly deadBytes: number
   readonly purgeTimes: PurgeTimes
@@ -62,6 +60,22 @@ export type TableStats = PartitionRange & {
   readonly buckets: readonly BucketCount[]
   /** The table is not sealed (table-journal.ts). `fileBytes` counts its journal in place of the meta. */
   readonly isGrowing?: true
+  /** Not in the catalog. Undefined until the shard has measured it (compaction/dead-space.ts). */
+  readonly deadShares?: DeadShares
+}
+
+/** Shares of a table's stored bytes, from 0 to 1. No byte counts twice. */
+export type DeadShares = {
+  /** Belongs to no entry. This is a share of the file, and the others are shares of the rest. */
+  readonly waste: number
+  /** Deleted buckets and expired siblings, which every compaction drops. */
+  readonly obsolete: number
+  /** Records that a newer table replaces or deletes. */
+  readonly replaced: number
+  /** Records that memory replaces or deletes. */
+  readonly hidden: number
+  /** The transient records among the others. */
+  readonly purgeTimes: PurgeTimes
 }
 
 type BucketCount = { readonly bucketId: number; readonly records: number }
@@ -137,9 +151,9 @@ export function sizeOfEntry(stats: StatsById, entry: PartitionRange & { readonly
   return rangeBytes(statsOf(stats, entry), entry.firstPartition, entry.endPartition)
 }
 
-/** Returns the bytes that a table replaces in older ones, per byte of its own records. */
-export function deadPerByteOf(stats: TableStats): number {
-  return stats.deadBytes / sumOf(stats.bandBytes)
+/** Returns what is dead in a table. Until that is measured, only its purge times are known. */
+export function deadSharesOf({ deadShares, purgeTimes }: TableStats): DeadShares {
+  return deadShares ?? { waste: 0, obsolete: 0, replaced: 0, hidden: 0, purgeTimes }
 }
 
 // Check and encode.

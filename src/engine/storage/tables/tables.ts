@@ -12,10 +12,10 @@
 
 import { assert } from '../../../base/assert.ts'
 import { SunwiseError } from '../../../base/errors.ts'
-import type { HashSeed } from '../../../base/hashing/key-hash.ts'
 import { countOf, newCounter } from '../../../base/memory/shared-counter.ts'
 import { hintBucketId, Limits } from '../../../config.ts'
 import type { Done, Jobs } from '../../../env.ts'
+import type { KnownBuckets } from '../known-buckets.ts'
 import type { ReplicatedPartitions } from '../log/partition-dot-sets.ts'
 import { Scrubber } from './checks/scrubber.ts'
 import { CommittedTables, type CommittedTablesOptions, type TableOwner } from './committed-tables.ts'
@@ -23,7 +23,7 @@ import type { CompactionInput, CompactionOutput } from './compaction/compaction.
 import type { Compaction } from './compaction/compaction-policy.ts'
 import { CompactionScheduler, type CompactionSettings, type DiskState } from './compaction/compaction-scheduler.ts'
 import { deadBytesAfter, deadBytesOfFlush } from './compaction/dead-bytes.ts'
-import { type DeletionsSource, MemoryDeletions } from './compaction/memory-deletions.ts'
+import { DeadSpace, type MeasuredStore } from './compaction/dead-space.ts'
 import { sequenceOfFlush } from './compaction/run-placement.ts'
 import { type RewrittenPartitions, TableRewrites } from './compaction/table-rewrites.ts'
 import type { FlushInput, FlushOutput } from './flush.ts'
@@ -46,6 +46,7 @@ import type { TableStats } from './table-stats.ts'
 export type TablesOptions = CommittedTablesOptions &
   CompactionSettings & {
     readonly jobs: Jobs
+    readonly buckets: () => KnownBuckets
     readonly codec: BlockCodec | undefined
     /** Whether compacted tables are compressed. */
     readonly compresses: boolean
@@ -56,14 +57,12 @@ export type TablesOptions = CommittedTablesOptions &
   }
 
 /** The part of the store that its tables use. */
-export type TabledStore = DeletionsSource &
+export type TabledStore = MeasuredStore &
   TableOwner & {
-    readonly options: { readonly hashSeed: HashSeed }
+    readonly budget: { readonly isShortOfIndexMemory: boolean }
     readonly partitions: RewrittenPartitions & {
       replicated(firstPartition?: number, endPartition?: number): ReplicatedPartitions
-      stableMsOf(partition: number): number | undefined
     }
-    readonly hasFlushedRecords: boolean
     readonly clusterVersion: number
     whenSynced(done: Done): void
   }
@@ -94,7 +93,7 @@ export class Tables extends CommittedTables {
   readonly leafReads: LeafReads
 
   // The parts that maintain them.
-  readonly deletions: MemoryDeletions
+  readonly deadSpace: DeadSpace
   readonly scrubber: Scrubber
   readonly growing: GrowingTables
   readonly schedule: CompactionScheduler
@@ -122,11 +121,10 @@ export class Tables extends CommittedTables {
     const { codec, reader, readPolicy } = options
     const { disk, memory, crc32 } = store.options
     const { actors, partitions } = store
-    const deletions = new MemoryDeletions(store)
-    this.deletions = deletions
     const control = new Int32Array(memory.control)
     const stableMsOf = (partition: number): number | undefined => partitions.stableMsOf(partition)
-    this.schedule = new CompactionScheduler({ ...options, control, deletions, stableMsOf })
+    const isShortOfMemory = (): boolean => store.budget.isShortOfIndexMemory
+    this.schedule = new CompactionScheduler({ ...options, control, stableMsOf, isShortOfMemory })
     this.finder = new TableFinder({ disk, memory: memory.tables, crc32, codec, reader, readPolicy })
     const tables = {
       manifest: () => this.manifest,
@@ -158,6 +156,20 @@ export class Tables extends CommittedTables {
       exclusively: (change) => this.exclusively(change),
       change: (edit, done) => this.commitEdit(edit, [], done),
     })
+    this.deadSpace = new DeadSpace(
+      {
+        ...tables,
+        reads: this.reads,
+        jobs: options.jobs,
+        buckets: options.buckets,
+        pathOf: (tableId) => this.files.pathOf(tableId),
+        isClosed: () => this.#isClosed,
+        measured: (shares) => {
+          if (this.setDeadShares(shares)) this.schedule.deadSpaceChanged()
+        },
+      },
+      store,
+    )
     this.scrubber = new Scrubber({
       ...tables,
       jobs: options.jobs,
@@ -203,9 +215,11 @@ export class Tables extends CommittedTables {
 
   protected onChanged(): void {
     this.schedule.changed()
+    this.deadSpace.changed()
   }
 
   protected onRemoved(tableId: string): void {
+    this.deadSpace.forget(tableId)
     this.growing.abandon(tableId)
   }
 
@@ -292,9 +306,11 @@ export class Tables extends CommittedTables {
       const { tableId, table, deadShare } = prepared
       const finish = (error: SunwiseError | undefined): void => {
         if (error === undefined) {
+          // An ingest leaves the log alone, and replaces no records.
+          if (table !== undefined && through > this.flushedThrough)
+            this.deadSpace.flushed(table.fileBytes / this.fileBytes)
           this.flushedThrough = through
           this.flushes++
-          this.schedule.flushEnded()
           this.bytesFlushed += table?.fileBytes ?? 0
         }
         release()
@@ -321,11 +337,12 @@ export class Tables extends CommittedTables {
     this.reclaim()
     this.scrubber.tick(monotonicMs)
     this.growing.tick(monotonicMs, this.debt)
+    this.deadSpace.tick(monotonicMs, removalMs, diskState.isFull)
     const mayCompact = this.schedule.update(monotonicMs, diskState)
     if (this.health.hasSuspects || !mayCompact || this.#isRemovingEntries) return
     // Wait until the flushed records have left the index. Otherwise a compaction would find a
-    // flushed tombstone in memory and drop its copy from the table. The sweep would then remove the
-    // tombstone from memory too, and the delete would be lost.
+    // flushed record in memory and drop its copy from the table. The sweep would then remove the
+    // record from memory too, and the write would be lost.
     if (this.schedule.readsMemory && this.#store.hasFlushedRecords) return
     const rewrite = this.rewrites.next(monotonicMs, diskState.isLowOnSpace ? diskState.freeBytes : undefined, this.debt)
     if (rewrite !== undefined) {
@@ -373,8 +390,8 @@ export class Tables extends CommittedTables {
       this.schedule.wrote()
       const compacted = output as CompactionOutput
       if (compacted.counts.hidden === 0) return this.#commitCompaction(compaction, input, compacted)
-      // The compaction dropped records because memory has their tombstones. Those tombstones must
-      // be durable before the compaction is committed.
+      // The compaction dropped records because memory has newer ones. Those must be durable
+      // before the compaction is committed.
       this.#store.whenSynced((failure) => {
         if (this.#isClosed) return
         if (failure === undefined) return this.#commitCompaction(compaction, input, compacted)
@@ -429,7 +446,7 @@ export class Tables extends CommittedTables {
       compresses: this.#options.compresses,
       buckets: buckets(),
       replicated: partitions.replicated(compaction.firstPartition, compaction.endPartition),
-      deletions: readsMemory ? { memory: options.memory, hashSeed: options.hashSeed } : undefined,
+      memtable: readsMemory ? { memory: options.memory, hashSeed: options.hashSeed } : undefined,
       bytesWritten: this.#bytesCompacted,
     }
   }
@@ -471,7 +488,6 @@ export class Tables extends CommittedTables {
     if (compaction.reason === 'drop')
       for (const partition of partitionsOf(compaction)) partitions.dropped.cut(partition)
     this.compactions++
-    if (input.deletions !== undefined && compaction.isLast) this.deletions.forget(compaction)
     this.schedule.ended(compaction)
   }
 

@@ -1,4 +1,4 @@
-import type { TableStats } from '../../../../src/engine/storage/tables/table-stats.ts'
+import type { DeadShares, TableStats } from '../../../../src/engine/storage/tables/table-stats.ts'
 
 /** Stats of a complete table without deletions, expiry or dead data. Tests override what they need. */
 export const defaultStats = {
@@ -9,3 +9,10 @@ export const defaultStats = {
   emptyBitmap: [],
   buckets: [],
 } satisfies Partial<TableStats>
+
+/** Returns the part of a table's stats that a measurement of these shares adds. */
+export function measured(shares: Partial<DeadShares>): { readonly deadShares: DeadShares } {
+  return {
+    deadShares: { waste: 0, obsolete: 0, replaced: 0, hidden: 0, purgeTimes: defaultStats.purgeTimes, ...shares },
+  }
+}

@@ -327,6 +327,7 @@ export class CheckedNode {
     this.jobs = new SimJobs(disk, {
       flush: (input, world) => devices.during('flush', () => tableJobs.flush(input, world)),
       compact: (input, world) => devices.during('compact', () => tableJobs.compact(input, world)),
+      sample: (input, world) => devices.during('check', () => tableJobs.sample(input, world)),
       check: (input, world) => devices.during('check', () => tableJobs.check(input, world)),
     })
     this.fixture = new ShardFixture({

@@ -15,6 +15,7 @@ type SmallDiskOptions = {
   readonly reserveBytes?: number
   readonly shards?: number
   readonly budgetBytes?: number
+  readonly segmentBytes?: number
 }
 
 export class SmallDiskNode extends CheckedNode {

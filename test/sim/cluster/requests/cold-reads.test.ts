@@ -163,6 +163,8 @@ for (const [kind, options] of Object.entries(buckets)) {
       client.put(at, key, newer, asJson)
       sim.pass(tickMs)
       client.flush(a, b, c)
+      // A shard blocks while it opens the output of a compaction, so that must not meet the hung disk.
+      assert.ok(sim.passUntil(() => [a, b, c].every(({ shard }) => shard.store.tables.runs === 1), 10_000))
     }
   })
 }

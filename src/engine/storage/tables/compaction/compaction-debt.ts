@@ -6,7 +6,7 @@
 
 import { partitionsOf } from '../partition-range.ts'
 import type { TableManifest } from '../table-manifest.ts'
-import { deadPerByteOf, partitionBytes, rangeBytes, type StatsById, statsOf, type TableStats } from '../table-stats.ts'
+import { deadSharesOf, partitionBytes, rangeBytes, type StatsById, statsOf, type TableStats } from '../table-stats.ts'
 import { type CompactionParameters, compactionDefaults, runsMax } from './compaction-parameters.ts'
 
 /** `debt` is 1 at this many runs, since flushes in progress may still add some. */
@@ -46,8 +46,8 @@ export function debt(
  * data. It is 0 where `dead` compactions begin, and 1 at `excessShareMax`. So compactions
  * speed up with the bytes written, in a store of any size.
  *
- * A table counts with at most its own size: deletes do not fill the disk, so slowing them down
- * would not help.
+ * Dead bytes count up to the size of the newer runs: deletes do not fill the disk, so slowing them
+ * down would not help.
  */
 function spaceDebt(
   manifest: TableManifest,
@@ -66,10 +66,10 @@ function spaceDebt(
     for (const entry of stack) {
       const table = statsOf(stats, entry)
       const bytes = partitions.reduce((sum, at) => sum + partitionBytes(table, at), 0)
+      const share = Math.min(deadSharesOf(table).replaced, (all - dead) / Math.max(1, bytes))
+      deadShares.set(table, Math.max(share, deadShares.get(table) ?? 0))
+      dead += bytes * share
       all += bytes
-      if (entry === stack.at(-1)) continue
-      if (!deadShares.has(table)) deadShares.set(table, Math.min(1, deadPerByteOf(table)))
-      dead += bytes * deadShares.get(table)!
     }
     liveBytes += all - dead
     isDue ||= dead > all * deadShareMax

@@ -19,7 +19,7 @@ export type CompactionParameters = {
   readonly idleYoungShare: number
   /** Scales these thresholds for neighbours, so they join a compaction sooner. */
   readonly joinShare: number
-  /** A run is rewritten if this share of its records can be dropped. */
+  /** A run is rewritten if this share of its bytes can be dropped. */
   readonly rewriteShare: number
   /**
    * A table is rewritten if more than this share of its bytes, and at least `wasteBytesMin`,
@@ -34,7 +34,7 @@ export type CompactionParameters = {
   readonly sliceBytesMin: number
   /** Maximum input of one compaction. Only a single larger partition exceeds it. */
   readonly sliceBytesMax: number
-  /** Maximum output of one compaction: its input without records deleted in memory. */
+  /** Maximum output of one compaction: its input without the dead records. */
   readonly outputBytesMax: number
   /** `debt` is 1 with this many bytes in runs beyond `runsWanted`. */
   readonly pendingBytesMax: number

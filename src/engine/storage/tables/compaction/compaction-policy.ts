@@ -22,16 +22,17 @@
  *   urgent     more than `runsWanted + runsLate` runs: compaction is late. Compacts as few of the newest
  *              runs as the schedule allows.
  *   crowded    more than `runsWanted` runs: the compaction of the binomial schedule.
- *   dead       a large share of the stack is dead by estimate: overwritten, ready to be purged, of
- *              deleted buckets, or deleted in memory if compactions read memory. Compacts the whole
- *              stack. It also replaces a `crowded` compaction, which would otherwise starve it
- *              under sustained writes.
+ *   dead       a large share of the stack's bytes is dead (dead-space.ts): overwritten, ready to be
+ *              purged, of deleted buckets, or replaced in memory if compactions read memory. If
+ *              filters and indexes are short of memory, a large share of its records also counts.
+ *              Compacts the whole stack. It also replaces a `crowded` compaction, which would
+ *              otherwise starve it under sustained writes.
  *
  * Only while the shard is idle:
  *
  *   settle     the newer runs together exceed `idleYoungShare` of the size of the run below them:
  *              compacts them with it. A smaller dead share compacts the whole stack.
- *   rewrite    rewrites one run that has many records of deleted buckets, or a table whose file is
+ *   rewrite    rewrites one run that has many bytes of deleted buckets, or a table whose file is
  *              mostly waste. After partitions have moved away, it also runs under load. So
  *              does the rewrite of an abandoned growing table (growing-tables.ts).
  *
@@ -60,12 +61,11 @@
  */
 import { assert } from '../../../../base/assert.ts'
 import { sumOf } from '../../../../base/collections/sum.ts'
-import { isRetired, type KnownBuckets } from '../../known-buckets.ts'
 import { clip, type PartitionRange, partitionsOf } from '../partition-range.ts'
 import { purgeableShare } from '../purge-times.ts'
 import { levelMax, type ManifestEntry, type TableManifest } from '../table-manifest.ts'
 import {
-  deadPerByteOf,
+  deadSharesOf,
   isEmptyIn,
   partitionBytes,
   rangeBytes,
@@ -100,14 +100,10 @@ export type CompactionState = {
   readonly hasDropped?: boolean
   /** Returns the time before which records of a partition can be purged (model/versions/stability.ts). */
   readonly horizonMsOf: (partition: number) => number
-  /** Known buckets: records of deleted ones may be dropped. Undefined if no bucket was deleted. */
-  readonly buckets?: KnownBuckets | undefined
-  /**
-   * Returns the number of records in a partition's tables that are deleted in memory, if
-   * compactions read memory. It must not count records that a compaction has already left out, or
-   * compaction never stops.
-   */
-  readonly hiddenRecords?: ((partition: number) => number) | undefined
+  /** Compactions also drop the records that memory replaces or deletes. */
+  readonly readsMemory?: boolean
+  /** Filters and indexes take much memory, so dead records matter even if they are small. */
+  readonly isShortOfMemory?: boolean
 }
 
 /** Why a compaction was picked; for metrics. */
@@ -127,8 +123,8 @@ export type Compaction = PartitionRange & {
   readonly inputs: readonly ManifestEntry[]
   /** Estimated size of the inputs. */
   readonly inputBytes: number
-  /** Estimated bytes of the inputs that are deleted in memory. */
-  readonly hiddenBytes: number
+  /** Estimated bytes of the inputs that the compaction leaves out. */
+  readonly droppedBytes: number
   readonly outputLevel: number
   /** The largest sequence of the inputs. */
   readonly outputSequence: number
@@ -146,21 +142,8 @@ type Candidate = {
   readonly level: number
 }
 
-/** Figures that the policy derives from the stats of a table. */
-type TableScore = {
-  readonly stats: TableStats
-  /** Average size of a record. */
-  readonly recordBytes: number
-  /** Estimated dead bytes in older tables, per byte of records. */
-  readonly deadPerByte: number
-  /** Share of records that belong to deleted buckets. Every compaction drops them. */
-  readonly retiredShare: number
-  /** Too much of this shard's part of the file belongs to no entry. */
-  readonly isWasteful: boolean
-}
-
-/** The estimated bytes of a partition range: of each entry of its stack, and how many of all are dead. */
-type RangeEstimate = { readonly entryBytes: readonly number[]; readonly deadBytes: number }
+/** The estimated bytes of each entry in the stack of a partition range, and the dead share of all. */
+type RangeEstimate = { readonly entryBytes: readonly number[]; readonly deadShare: number }
 
 const weights = { urgent: 4000, crowded: 3000, dead: 2000, settle: 1000, rewrite: 0 } as const
 
@@ -191,12 +174,16 @@ export function fullCompaction(
 ): Compaction {
   const inputs = clip(entries, range).sort((a, b) => b.sequence - a.sequence || a.firstPartition - b.firstPartition)
   assert(inputs.length > 0, 'A compaction must have input tables')
+  const droppedBytes = inputs.map((entry) => {
+    const { obsolete, replaced } = deadSharesOf(statsOf(stats, entry))
+    return sizeOfEntry(stats, entry) * (obsolete + replaced)
+  })
   return {
     ...range,
     reason,
     inputs,
     inputBytes: inputs.reduce((sum, entry) => sum + sizeOfEntry(stats, entry), 0),
-    hiddenBytes: 0,
+    droppedBytes: sumOf(droppedBytes),
     outputLevel: Math.max(...inputs.map(({ level }) => level)),
     outputSequence: inputs[0]!.sequence,
     isLast: true,
@@ -209,7 +196,8 @@ class CompactionPicker {
   readonly #stats: StatsById
   readonly #state: CompactionState
   readonly #parameters: CompactionParameters
-  readonly #scores = new Map<string, TableScore>()
+  /** By table id: whether the table is worth a `rewrite`. */
+  readonly #isStale = new Map<string, boolean>()
   readonly #estimates = new Map<number, RangeEstimate>()
   /** By table id: the bytes of its file that entries still name. */
   readonly #namedBytes: ReadonlyMap<string, number>
@@ -302,8 +290,7 @@ class CompactionPicker {
   }
 
   #isDead(partition: number, share: number): boolean {
-    const { entryBytes, deadBytes } = this.#estimateOf(partition)
-    return deadBytes > 0 && deadBytes >= share * sumOf(entryBytes)
+    return this.#estimateOf(partition).deadShare >= share
   }
 
   /** Returns the `settle` compaction of a partition, if it needs one. `scale` lowers the thresholds. */
@@ -323,15 +310,24 @@ class CompactionPicker {
     return { reason: 'settle', weight: weights.settle, newest: 0, oldest, level }
   }
 
-  /** Returns the `rewrite` of the newest run that has too much waste, or too many records of deleted buckets. */
+  /** Returns the `rewrite` of the newest run that has too much waste, or too many bytes of deleted buckets. */
   #rewriteCandidate(stack: readonly ManifestEntry[]): Candidate | undefined {
-    for (const [index, entry] of stack.entries()) {
-      const { isWasteful, retiredShare } = this.#scoreOf(entry)
-      const isStale = retiredShare > 0 && retiredShare >= this.#parameters.rewriteShare
-      if (!isWasteful && !isStale) continue
-      return { reason: 'rewrite', weight: weights.rewrite, newest: index, oldest: index, level: entry.level }
-    }
-    return undefined
+    const index = stack.findIndex((entry) => this.#needsRewrite(statsOf(this.#stats, entry)))
+    if (index < 0) return undefined
+    return { reason: 'rewrite', weight: weights.rewrite, newest: index, oldest: index, level: stack[index]!.level }
+  }
+
+  #needsRewrite(stats: TableStats): boolean {
+    const known = this.#isStale.get(stats.tableId)
+    if (known !== undefined) return known
+    const { rewriteShare, wasteShareMax, wasteBytesMin } = this.#parameters
+    const { waste, obsolete } = deadSharesOf(stats)
+    const ownBytes = rangeBytes(stats, this.#manifest.firstPartition, this.#manifest.endPartition)
+    // The bands are up to date, but only the sample sees one large partition among the small ones of its band.
+    const wasteBytes = Math.max(ownBytes - this.#namedBytes.get(stats.tableId)!, waste * ownBytes)
+    const isStale = obsolete >= rewriteShare || (wasteBytes > ownBytes * wasteShareMax && wasteBytes >= wasteBytesMin)
+    this.#isStale.set(stats.tableId, isStale)
+    return isStale
   }
 
   // Extend that compaction to a slice.
@@ -340,7 +336,7 @@ class CompactionPicker {
   #sliceAround(partition: number, candidate: Candidate): Compaction {
     const inputs = new Set<ManifestEntry>()
     let bytes = 0
-    let hiddenBytes = 0
+    let droppedBytes = 0
     let level = 0
     let isLast = true
     const { outputBytesMax } = this.#parameters
@@ -361,13 +357,13 @@ class CompactionPicker {
       estimates.add(estimate)
       const stack = this.#manifest.stackOf(at)
       const window = stack.slice(taken.newest, taken.oldest + 1)
-      const added = window.reduce((sum, entry) => sum + partitionBytes(this.#scoreOf(entry).stats, at), 0)
-      const hidden = this.#hiddenBytes(window, [at])
-      const isTooMuch = bytes + added > sliceBytesMax || bytes + added - hiddenBytes - hidden > outputBytesMax
+      const added = window.reduce((sum, entry) => sum + partitionBytes(statsOf(this.#stats, entry), at), 0)
+      const dropped = this.#droppedBytes(at, taken)
+      const isTooMuch = bytes + added > sliceBytesMax || bytes + added - droppedBytes - dropped > outputBytesMax
       if (at !== partition && isTooMuch) return false
       for (const entry of window) inputs.add(entry)
       bytes += added
-      hiddenBytes += hidden
+      droppedBytes += dropped
       level = Math.max(level, taken.level)
       isLast &&= taken.oldest === stack.length - 1
       return true
@@ -403,7 +399,7 @@ class CompactionPicker {
       }
     }
     const compaction = fullCompaction(candidate.reason, [...inputs], this.#stats, { firstPartition, endPartition })
-    return { ...compaction, hiddenBytes, outputLevel: level, isLast }
+    return { ...compaction, droppedBytes, outputLevel: level, isLast }
   }
 
   /**
@@ -471,18 +467,12 @@ class CompactionPicker {
     if (known !== undefined) return known
     const stack = this.#manifest.stackOf(partition)
     const partitions = this.#partitionsAround(partition)
-    const estimate = { entryBytes: stack.map(() => 0), deadBytes: this.#hiddenBytes(stack, partitions) }
-    for (const at of partitions) {
-      const horizonMs = this.#state.horizonMsOf(at)
-      for (const [index, entry] of stack.entries()) {
-        const { stats, deadPerByte, retiredShare } = this.#scoreOf(entry)
-        const bytes = partitionBytes(stats, at)
-        estimate.entryBytes[index]! += bytes
-        estimate.deadBytes += bytes * (retiredShare + purgeableShare(stats.purgeTimes, horizonMs))
-        if (index < stack.length - 1) estimate.deadBytes += bytes * deadPerByte
-      }
-      this.#estimates.set(at, estimate)
-    }
+    const tables = stack.map((entry) => statsOf(this.#stats, entry))
+    const entryBytes = tables.map((stats) => sumOf(partitions.map((at) => partitionBytes(stats, at))))
+    const deadBytes = sumOf(partitions.map((at) => this.#droppedBytes(at, { newest: 0, oldest: stack.length - 1 })))
+    const ofRecords = this.#state.isShortOfMemory ? replacedRecordShare(tables, entryBytes) : 0
+    const estimate = { entryBytes, deadShare: Math.max(deadBytes / Math.max(1, sumOf(entryBytes)), ofRecords) }
+    for (const at of partitions) this.#estimates.set(at, estimate)
     return estimate
   }
 
@@ -493,43 +483,30 @@ class CompactionPicker {
     return partitionsOf(this.#manifest.partitionRangeOf(partition, (at) => this.#busySequence(at) === busySequence))
   }
 
-  /** Estimates how many bytes of `entries` in some partitions are deleted in memory. */
-  #hiddenBytes(entries: readonly ManifestEntry[], partitions: readonly number[]): number {
-    const hidden = sumOf(partitions.map((partition) => this.#state.hiddenRecords?.(partition) ?? 0))
-    if (hidden === 0) return 0
+  /** Estimates how many bytes a compaction of some runs of a partition leaves out. */
+  #droppedBytes(partition: number, { newest, oldest }: Pick<Candidate, 'newest' | 'oldest'>): number {
+    const stack = this.#manifest.stackOf(partition)
+    const horizonMs = oldest === stack.length - 1 ? this.#state.horizonMsOf(partition) : undefined
     let bytes = 0
-    let records = 0
-    for (const entry of entries) {
-      const { stats, recordBytes } = this.#scoreOf(entry)
-      const entryBytes = sumOf(partitions.map((partition) => partitionBytes(stats, partition)))
-      bytes += entryBytes
-      records += entryBytes / recordBytes
+    for (let index = newest; index <= oldest; index++) {
+      const stats = statsOf(this.#stats, stack[index]!)
+      const { obsolete, replaced, hidden, purgeTimes } = deadSharesOf(stats)
+      // Only the stored purge times show that a purge has failed and was postponed.
+      const isDue = horizonMs !== undefined && purgeableShare(stats.purgeTimes, horizonMs) > 0
+      let share = obsolete + (isDue ? purgeableShare(purgeTimes, horizonMs) : 0)
+      if (index > newest) share += replaced
+      if (this.#state.readsMemory) share += hidden
+      bytes += share * partitionBytes(stats, partition)
     }
-    return hidden >= records ? bytes : bytes * (hidden / records)
+    return bytes
   }
+}
 
-  #scoreOf(entry: ManifestEntry): TableScore {
-    let score = this.#scores.get(entry.tableId)
-    if (score === undefined) {
-      score = this.#computeScore(statsOf(this.#stats, entry))
-      this.#scores.set(entry.tableId, score)
-    }
-    return score
-  }
-
-  #computeScore(stats: TableStats): TableScore {
-    const { firstPartition, endPartition } = this.#manifest
-    const ownBytes = rangeBytes(stats, firstPartition, endPartition)
-    const wasteBytes = ownBytes - this.#namedBytes.get(stats.tableId)!
-    return {
-      stats,
-      recordBytes: sumOf(stats.bandBytes) / stats.records,
-      deadPerByte: deadPerByteOf(stats),
-      retiredShare: retiredRecords(stats, this.#state.buckets) / stats.records,
-      isWasteful:
-        wasteBytes > ownBytes * this.#parameters.wasteShareMax && wasteBytes >= this.#parameters.wasteBytesMin,
-    }
-  }
+/** Estimates the share of a stack's records that newer ones replace. `entryBytes` are its bytes in each table. */
+function replacedRecordShare(tables: readonly TableStats[], entryBytes: readonly number[]): number {
+  const records = tables.map((stats, index) => (stats.records * entryBytes[index]!) / sumOf(stats.bandBytes))
+  const replacing = tables.map((stats, index) => records[index]! * Math.min(1, stats.deadBytes / stats.fileBytes))
+  return sumOf(replacing.slice(0, -1)) / Math.max(1, sumOf(records))
 }
 
 /**
@@ -554,9 +531,4 @@ function levelOf(stack: readonly ManifestEntry[], oldest: number): number {
   let level = 0
   for (let index = 0; index <= oldest; index++) level = Math.max(level, stack[index]!.level)
   return level
-}
-
-function retiredRecords({ buckets }: TableStats, known: KnownBuckets | undefined): number {
-  if (known === undefined) return 0
-  return buckets.reduce((sum, { bucketId, records }) => sum + (isRetired(known, bucketId) ? records : 0), 0)
 }

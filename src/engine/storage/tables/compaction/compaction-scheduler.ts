@@ -15,7 +15,6 @@
 import { ExponentialBackoff } from '../../../../base/backoff.ts'
 import type { SunwiseError } from '../../../../base/errors.ts'
 import { Limits } from '../../../../config.ts'
-import type { KnownBuckets } from '../../known-buckets.ts'
 import { ControlWord } from '../../shard-memory.ts'
 import { partitionsOf } from '../partition-range.ts'
 import { type PurgeTimes, postponed, purgeableShare } from '../purge-times.ts'
@@ -24,7 +23,6 @@ import type { StatsById, TableStats } from '../table-stats.ts'
 import { compactionDefaults } from './compaction-parameters.ts'
 import { type BusyRange, type Compaction, type CompactionState, pickCompaction } from './compaction-policy.ts'
 import { compactionSpaceBytes } from './compaction-space.ts'
-import type { MemoryDeletions } from './memory-deletions.ts'
 
 /** A shard's view of the disk. */
 export type DiskState = {
@@ -44,14 +42,13 @@ export type CompactionSettings = {
   readonly sliceBytesMin?: number | undefined
   /** Maximum input of a compaction. With a low one, a small store is compacted in slices like a large one. */
   readonly sliceBytesMax?: number | undefined
-  readonly buckets: () => KnownBuckets
 }
 
 export type CompactionSchedulerOptions = CompactionSettings & {
   /** The shard's control block. It shows how many compactions are running. */
   readonly control: Int32Array
-  /** Finds keys that have a tombstone in memory and are still in tables. */
-  readonly deletions: MemoryDeletions
+  /** Whether filters and indexes take so much memory that dead records matter, however small. */
+  readonly isShortOfMemory: () => boolean
   /**
    * Returns the horizon of a partition (model/versions/stability.ts). 0: unknown. Undefined: the
    * partition has no other replicas.
@@ -71,8 +68,6 @@ export type CompactionCandidates = {
 
 /** A shard is idle after this long without a flush. */
 const idleAfterMs = 5_000
-/** Pause between two counts of records deleted in memory. */
-const countPauseMs = { full: 1_000, idle: 20_000 } as const
 /** Pause after a failed job. It doubles with each further failure. */
 const retryMs = { first: 1_000, max: 60_000 } as const
 const picksEveryMs = 5_000
@@ -129,8 +124,8 @@ export class CompactionScheduler {
   #hasDropped = false
   #isDiskFull = false
   /**
-   * Whether compactions also drop records that are deleted in memory. They do on a full disk, and
-   * while the shard is idle and no flush writes the tombstones to tables.
+   * Whether compactions also drop the records that memory replaces or deletes. They do on a full
+   * disk, and while the shard is idle and no flush writes the newer records to tables.
    */
   readsMemory = false
   #isLowOnSpace = false
@@ -181,8 +176,9 @@ export class CompactionScheduler {
     this.#lastFlushMs = monotonicMs
   }
 
-  /** A flush changes what is dead, and therefore which compactions fit. */
-  flushEnded(): void {
+  /** Call when the dead space of tables has changed, and with it which compactions are due and fit. */
+  deadSpaceChanged(): void {
+    this.#mayHaveWork = true
     this.#tooLarge.length = 0
   }
 
@@ -198,7 +194,7 @@ export class CompactionScheduler {
   /** Takes the state of the disk. Returns whether another compaction may start now. */
   update(monotonicMs: number, { isLowOnSpace, isFull }: DiskState): boolean {
     const readsMemory = isFull || this.#hasNoRecentFlush(monotonicMs)
-    if (readsMemory) this.#handleDeletions(monotonicMs, isFull)
+    if ((readsMemory && !this.readsMemory) || (isFull && !this.#isDiskFull)) this.deadSpaceChanged()
     this.readsMemory = readsMemory
     if (this.#isLowOnSpace && !isLowOnSpace) this.retrySpace()
     this.#isDiskFull = isFull
@@ -213,18 +209,6 @@ export class CompactionScheduler {
 
   #hasNoRecentFlush(monotonicMs: number): boolean {
     return monotonicMs - this.#lastFlushMs > idleAfterMs
-  }
-
-  /** Updates the counts of records deleted in memory. New counts may make new compactions worthwhile. */
-  #handleDeletions(monotonicMs: number, isFull: boolean): void {
-    const { deletions } = this.#options
-    if (!this.readsMemory || (isFull && !this.#isDiskFull)) {
-      deletions.restart()
-      this.#mayHaveWork = true
-    }
-    if (!deletions.tick(monotonicMs, isFull ? countPauseMs.full : countPauseMs.idle)) return
-    this.#mayHaveWork = true
-    this.#tooLarge.length = 0
   }
 
   /**
@@ -259,7 +243,7 @@ export class CompactionScheduler {
       if (picked === undefined && this.isIdle) this.#hasDropped = false
       if (picked === undefined) return undefined
       const isFreeing =
-        picked.reason === 'dead' || picked.reason === 'rewrite' || picked.hiddenBytes > picked.inputBytes / 2
+        picked.reason === 'dead' || picked.reason === 'rewrite' || picked.droppedBytes > picked.inputBytes / 2
       const compactionBytes = freeBytes * (isDiskFull && !isFreeing ? lowYieldSpaceShare : 1)
       if (!isLowOnSpace || compactionSpaceBytes(picked, manifest, stats) <= compactionBytes) {
         // Another thread may find another compaction.
@@ -299,11 +283,9 @@ export class CompactionScheduler {
   }
 
   #state(monotonicMs: number, removalMs: number): Omit<CompactionState, 'busy'> {
-    const { deletions, buckets } = this.#options
     const isIdle = this.#isDiskFull || this.#hasNoRecentFlush(monotonicMs)
-    const hiddenRecords = this.readsMemory ? (partition: number): number => deletions.of(partition) : undefined
     const horizonMsOf = (partition: number): number => this.#horizonMsOf(partition, removalMs)
-    return { isIdle, horizonMsOf, buckets: buckets(), hiddenRecords }
+    return { isIdle, horizonMsOf, readsMemory: this.readsMemory, isShortOfMemory: this.#options.isShortOfMemory() }
   }
 
   begin(compaction: Compaction, epochMs: number, removalMs: number): void {

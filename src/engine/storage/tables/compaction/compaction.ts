@@ -76,11 +76,11 @@ export type CompactionInput = {
   /** Partitions that have replicas on other nodes. If there are any, tables get a leaf index. */
   readonly replicated: ReplicatedPartitions
   /**
-   * Memory of the shard that owns the tables. Keys that are deleted there are left out. The log
+   * Memory of the shard that owns the tables. Keys that it has a record of are left out. The log
    * must be on stable storage up to the end of the job before the result is committed. Undefined:
    * does not look into memory.
    */
-  readonly deletions?: { readonly memory: ShardMemory; readonly hashSeed: HashSeed } | undefined
+  readonly memtable?: { readonly memory: ShardMemory; readonly hashSeed: HashSeed } | undefined
   /** Increased while the job runs, because a large partition takes minutes. */
   readonly bytesWritten?: SharedCounter
 }
@@ -136,7 +136,7 @@ export function compact(input: CompactionInput, world: JobWorld, tools: StorageT
       dropsTombstones: input.dropsTombstones,
       isRetiredBucket: (bucketId) => isRetired(input.buckets, bucketId),
       replicated: input.replicated,
-      isDeletedSince: input.deletions === undefined ? undefined : deletedIn(input.deletions),
+      isReplacedSince: input.memtable === undefined ? undefined : replacedIn(input.memtable),
     })
     const finish = (): void => {
       const table = writer!.finish()
@@ -189,18 +189,17 @@ export function compact(input: CompactionInput, world: JobWorld, tools: StorageT
 }
 
 /**
- * Returns a function that tells whether memory has a tombstone for a record's key. The tombstone
- * replaces everything that tables have of the key. It stays in memory until a newer table has it,
- * or until no table has the key.
+ * Returns a function that tells whether memory has a record of a key. That record replaces
+ * everything that tables have of the key. It stays in memory until a newer table has it, or until
+ * it is dead and no table has the key.
  *
- * Only tombstones count, not overwrites. A reader may look into memory just before the write, and
- * then see that no table is left. That is a correct result if the write was a delete, but not if it
- * was an overwrite. If tables are left, it looks into memory again (shard-reader.ts).
+ * A reader may look into memory just before the write, and into the tables after the compaction.
+ * It then notices that the tables have changed, and looks into memory again (shard-reader.ts).
  */
-function deletedIn({
+function replacedIn({
   memory,
   hashSeed,
-}: NonNullable<CompactionInput['deletions']>): MergingIteratorOptions['isDeletedSince'] {
+}: NonNullable<CompactionInput['memtable']>): MergingIteratorOptions['isReplacedSince'] {
   const hash = new KeyHash(hashSeed)
   const reader = new MemtableReader(memory, assumeWeakOrder)
   return (partition, u8, i32, at) => {
@@ -208,7 +207,7 @@ function deletedIn({
     const keyBytes = keyBytesAt(u8, at)
     const bucketId = bucketIdAt(i32, at)
     hash.update(bucketId, u8, keyStart, keyStart + keyBytes)
-    return reader.isDeleted(partition, hash.low, bucketId, u8, keyStart, keyBytes)
+    return reader.has(partition, hash.low, bucketId, u8, keyStart, keyBytes)
   }
 }
 

@@ -2,6 +2,9 @@
  * Estimates `deadBytes` of a new table: the bytes in older tables that its records replace or
  * delete. If a flush writes 10 MB, and older tables have 30% of its keys, a compaction would free
  * about 3 MB.
+ *
+ * The estimate assumes values of one size, so it really counts records. That suits the memory of
+ * filters and indexes (../table-memory.ts). For disk space, see dead-space.ts.
  */
 
 import { sumOf } from '../../../../base/collections/sum.ts'

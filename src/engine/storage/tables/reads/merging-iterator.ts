@@ -73,10 +73,10 @@ export type MergingIteratorOptions = {
    */
   readonly replicated?: ReplicatedPartitions | undefined
   /**
-   * Whether memory has a tombstone for the record's key that is newer than all inputs. It must stay
+   * Whether memory has a record of the same key that is newer than all inputs. It must stay
    * in memory until readers see the compaction's output.
    */
-  readonly isDeletedSince?: ((partition: number, u8: Uint8Array, i32: Int32Array, at: number) => boolean) | undefined
+  readonly isReplacedSince?: ((partition: number, u8: Uint8Array, i32: Int32Array, at: number) => boolean) | undefined
 }
 
 /** What the iterator did. */
@@ -89,7 +89,7 @@ export type MergeCounts = {
   droppedTombstones: number
   /** Records of deleted buckets. */
   retired: number
-  /** Records dropped because of a tombstone in memory. */
+  /** Records dropped because memory has newer ones. */
   hidden: number
 }
 
@@ -178,12 +178,12 @@ export class MergingIterator {
       translateActors(this.#own, this.#ownWords, 0, input.actorIndices)
       ;({ u8, i32, at } = this)
     }
-    const { nowMs, graceMs, dropsTombstones, isRetiredBucket, replicated, isDeletedSince } = this.#options
+    const { nowMs, graceMs, dropsTombstones, isRetiredBucket, replicated, isReplacedSince } = this.#options
     if (isRetiredBucket(bucketIdAt(i32, at))) {
       this.counts.retired++
       return false
     }
-    if (isDeletedSince?.(this.partition, u8, i32, at)) {
+    if (isReplacedSince?.(this.partition, u8, i32, at)) {
       this.counts.hidden++
       return false
     }

@@ -34,7 +34,7 @@ import {
 import { CompactionThrottle } from '../../../../../src/threads/compaction-throttle.ts'
 import { fc } from '../../../../support/property.ts'
 import { scale } from '../../../../tier.ts'
-import { defaultStats } from '../default-stats.ts'
+import { defaultStats, measured } from '../default-stats.ts'
 import { tablesWithoutEntries } from '../tables-without-entries.ts'
 
 const valueRecordBytes = 140
@@ -49,7 +49,7 @@ type LoadOptions = {
   readonly compactionRate: number
   /** Maximum number of concurrent compactions. */
   readonly jobs: number
-  /** Whether flushes report how many bytes they replace. Otherwise they report 0. */
+  /** Whether the replaced bytes of tables are measured. */
   readonly knowsDead: boolean
   readonly partitionOf: (key: number) => number
 }
@@ -153,7 +153,7 @@ class SimulatedShard {
   }
 
   #flush(keys: Uint32Array, isDelete: boolean): void {
-    const { partitions, partitionOf, knowsDead } = this.#options
+    const { partitions, partitionOf } = this.#options
     const lists = Array.from({ length: partitions }, (): number[] => [])
     let dead = 0
     for (const key of new Set(keys)) {
@@ -165,7 +165,7 @@ class SimulatedShard {
     const table = this.#table(
       0,
       lists.map((list) => Uint32Array.from(list).sort()),
-      knowsDead ? dead : 0,
+      dead,
       false,
     )
     assert.ok(table !== undefined)
@@ -177,7 +177,31 @@ class SimulatedShard {
     this.#poll()
   }
 
+  /** Counts exactly what the shard measures by samples: the share of each table that newer ones replace. */
+  #measureReplaced(): void {
+    const seen = new Uint8Array(this.#options.keys)
+    const tallies = new Map([...this.stats.keys()].map((tableId) => [tableId, { all: 0, replaced: 0 }]))
+    for (let partition = 0; partition < this.#options.partitions; partition++) {
+      for (const { tableId } of this.manifest.stackOf(partition)) {
+        const tally = tallies.get(tableId)!
+        const cell = this.contents.get(tableId)!.cells[partition]!
+        for (let index = 0; index < cell.length; index++) {
+          const bytes = cell[index]! & 1 ? tombstoneBytes : valueRecordBytes
+          tally.all += bytes
+          tally.replaced += bytes * seen[cell[index]! >>> 1]!
+          seen[cell[index]! >>> 1] = 1
+        }
+      }
+    }
+    for (const [tableId, { all, replaced }] of tallies) {
+      const stats = this.stats.get(tableId)!
+      const shares = { replaced: replaced / Math.max(1, all), purgeTimes: stats.purgeTimes }
+      this.stats.set(tableId, { ...stats, ...measured(shares) })
+    }
+  }
+
   #poll(): void {
+    if (this.#options.knowsDead) this.#measureReplaced()
     let runs = 0
     let covered = 0
     for (let partition = 0; partition < this.#options.partitions; partition++) {
@@ -692,7 +716,7 @@ test('CompactionPolicy: slices compactions at partition boundaries; a large part
 
 test('CompactionPolicy: extends a small compaction to neighbouring partitions that are not busy', () => {
   // Only partitions 4 to 6 have enough dead data. Another compaction uses partition 12.
-  const tables = [tableOf(entryOf(1, 1), 10), tableOf(entryOf(2, 0, 4, 7), 10, { deadBytes: 30 })]
+  const tables = [tableOf(entryOf(1, 1), 10), tableOf(entryOf(2, 0, 4, 7), 10, measured({ obsolete: 1 }))]
   const { manifest, stats } = shardOf(tables)
   const state = { ...atWork, busy: [{ firstPartition: 12, endPartition: 13 }] }
   const rangeFor = (sliceBytesMin: number): number[] => {
@@ -727,27 +751,27 @@ test('CompactionPolicy: compacts newer runs above a running compaction once ther
 })
 
 test('CompactionPolicy: compacts the whole stack once a quarter of it is dead', () => {
-  // Four runs of 160 bytes. `deadBytes` applies to each of the three newer ones.
-  const dead = (deadBytes: number) => stackOf([3, 2, 1, 0], { deadBytes })
+  // Four runs of 160 bytes. The share applies to the second and the third.
+  const dead = (replaced: number) => stackOf([3, 2, 1, 0], measured({ replaced }))
   const reason = (state: CompactionState, { manifest, stats }: ReturnType<typeof stackOf>): string | undefined => {
     const picked = pickCompaction(manifest, stats, state)
     if (picked !== undefined)
       assert.deepEqual([inputsOf(picked), picked.isLast, picked.outputLevel], [[4, 3, 2, 1], true, 3])
     return picked?.reason
   }
-  assert.equal(reason(atWork, dead(54)), 'dead')
-  assert.equal(reason(atWork, dead(53)), undefined)
+  assert.equal(reason(atWork, dead(0.5)), 'dead')
+  assert.equal(reason(atWork, dead(0.49)), undefined)
   // Tombstones themselves count as dead.
   assert.equal(reason(atWork, stackOf([3, 2, 1, 0], { purgeTimes: purgeable(0.34) })), 'dead')
   assert.equal(reason(atWork, stackOf([3, 2, 1, 0], { purgeTimes: purgeable(0.33) })), undefined)
-  // The records that the oldest run replaced no longer exist.
-  const alone = shardOf([tableOf(entryOf(1, 3), 10, { deadBytes: 160 })])
+  // No run is left that could replace records of the newest.
+  const alone = shardOf([tableOf(entryOf(1, 3), 10, measured({ replaced: 1 }))])
   assert.equal(pickCompaction(alone.manifest, alone.stats, idle), undefined)
 })
 
 test('CompactionPolicy: an idle shard compacts runs unless each is over four times those above it', () => {
   const stack = (bytes: readonly number[], changes: Partial<TableStats> = {}) =>
-    shardOf(bytes.map((each, index) => tableOf(entryOf(index + 1, 0), each, index === 0 ? {} : changes)))
+    shardOf(bytes.map((each, index) => tableOf(entryOf(index + 1, 0), each, index === 0 ? changes : {})))
   const picked = (tables: ReturnType<typeof shardOf>): number[] =>
     inputsOf(pickCompaction(tables.manifest, tables.stats, idle))
   assert.deepEqual(picked(stack([1000, 200, 40])), [])
@@ -756,8 +780,8 @@ test('CompactionPolicy: an idle shard compacts runs unless each is over four tim
   assert.deepEqual(picked(stack([1000, 100, 20, 10])), [4, 3, 2])
   assert.deepEqual(picked(stack([1000])), [])
   // If a tenth is dead, the whole stack is compacted.
-  assert.deepEqual(picked(stack([1000, 100], { deadBytes: 1759 })), [])
-  assert.deepEqual(picked(stack([1000, 100], { deadBytes: 1760 })), [2, 1])
+  assert.deepEqual(picked(stack([1000, 100], measured({ replaced: 0.109 }))), [])
+  assert.deepEqual(picked(stack([1000, 100], measured({ replaced: 0.111 }))), [2, 1])
 })
 
 test('CompactionPolicy: purges tombstones and expired records once the horizon has passed enough of them', () => {
@@ -773,21 +797,14 @@ test('CompactionPolicy: purges tombstones and expired records once the horizon h
   assert.equal(pick(atWork, 4001)?.reason, 'dead', 'the oldest run counts under load, too')
 })
 
-test('CompactionPolicy: rewrites tables with many records of deleted buckets, sooner when idle', () => {
-  const counted = (retired: number): Partial<TableStats> => ({
-    records: 16,
-    buckets: [
-      { bucketId: 1, records: 16 - retired },
-      { bucketId: 2, records: retired },
-    ],
-  })
-  const buckets = { live: new Set([1]), below: 3 }
+test('CompactionPolicy: rewrites tables with many bytes of deleted buckets, sooner when idle', () => {
+  const counted = (sixteenths: number): Partial<TableStats> => measured({ obsolete: sixteenths / 16 })
   const pick = (old: number, young: number, state: CompactionState): Compaction | undefined => {
     const { manifest, stats } = shardOf([
       tableOf(entryOf(1, 2), 10, counted(old)),
       tableOf(entryOf(2), 1, counted(young)),
     ])
-    return pickCompaction(manifest, stats, { ...state, buckets })
+    return pickCompaction(manifest, stats, state)
   }
   assert.equal(pick(1, 1, idle), undefined)
   assert.deepEqual([inputsOf(pick(2, 0, idle)), pick(2, 0, idle)?.reason], [[2, 1], 'settle'])
@@ -795,16 +812,6 @@ test('CompactionPolicy: rewrites tables with many records of deleted buckets, so
   assert.deepEqual([inputsOf(young), young?.reason, young?.isLast], [[2], 'rewrite', false])
   assert.equal(pick(2, 2, atWork), undefined)
   assert.deepEqual([inputsOf(pick(5, 0, atWork)), pick(5, 0, atWork)?.reason], [[2, 1], 'dead'])
-  const { manifest, stats } = shardOf([tableOf(entryOf(1, 2), 10, counted(16))])
-  assert.equal(pickCompaction(manifest, stats, { ...idle, buckets: { live: new Set([1, 2]), below: 3 } }), undefined)
-  assert.equal(pickCompaction(manifest, stats, idle), undefined, 'Without a list of buckets, none counts as deleted')
-  const early = { live: new Set([1]), below: 2 }
-  assert.equal(
-    pickCompaction(manifest, stats, { ...idle, buckets: early }),
-    undefined,
-    'An unknown bucket may be a new one',
-  )
-  assert.deepEqual(inputsOf(pickCompaction(manifest, stats, { ...atWork, buckets })), [1])
 })
 
 test('CompactionPolicy: when idle, rewrites a file if a fifth of it is no longer referenced', () => {
@@ -827,23 +834,21 @@ test('CompactionPolicy: when idle, rewrites a file if a fifth of it is no longer
   assert.equal(pickCompaction(half, stats, idle, small), undefined)
 })
 
-test('CompactionPolicy: counts keys deleted in memory as dead, and sizes slices without them', () => {
-  const { manifest, stats } = shardOf([tableOf(entryOf(1, 1), 100)])
+test('CompactionPolicy: counts records that memory replaces as dead, and sizes slices without them', () => {
   const large = { ...small, sliceBytesMax: 6400 }
-  const pick = (hidden: number, parameters = large) =>
-    pickCompaction(
-      manifest,
-      stats,
-      { ...atWork, hiddenRecords: (partition) => (partition < 8 ? hidden : 0) },
-      parameters,
-    )
+  const pick = (hidden: number, parameters = large, readsMemory = true) => {
+    const tables = [tableOf(entryOf(1, 1, 0, 8), 100, measured({ hidden })), tableOf(entryOf(2, 1, 8), 100)]
+    const { manifest, stats } = shardOf(tables)
+    return pickCompaction(manifest, stats, { ...atWork, readsMemory }, parameters)
+  }
+  assert.equal(pick(1, large, false), undefined)
   assert.equal(pick(0), undefined)
-  const all = pick(1000)!
+  const all = pick(1)!
   assert.deepEqual([all.reason, all.firstPartition, all.endPartition, all.isLast], ['dead', 0, 8, true])
-  assert.deepEqual([all.inputBytes, all.hiddenBytes], [800, 800])
-  assert.equal(pick(1000, { ...large, outputBytesMax: 0 })?.endPartition, 8, 'Nothing is written')
-  const half = pick(5, { ...large, outputBytesMax: 100 })!
-  assert.deepEqual([half.endPartition, half.inputBytes, half.hiddenBytes], [2, 200, 100])
+  assert.deepEqual([all.inputBytes, all.droppedBytes], [800, 800])
+  assert.equal(pick(1, { ...large, outputBytesMax: 0 })?.endPartition, 8, 'Nothing is written')
+  const half = pick(0.5, { ...large, outputBytesMax: 100 })!
+  assert.deepEqual([half.endPartition, half.inputBytes, half.droppedBytes], [2, 200, 100])
 })
 
 test('CompactionPolicy: a small store is compacted once and then left alone', () => {
@@ -899,8 +904,8 @@ test('CompactionPolicy.debt() rises evenly from 0 to 1, two runs below the maxim
 test('CompactionPolicy.debt() follows the overwritten share of the data, whatever its size', () => {
   for (const unit of [1e6, 1e9]) {
     const debtOf = (bytes: number, deadBytes: number): number => {
-      const newer = tableOf(entryOf(2, 1), bytes * unit, { deadBytes: 16 * deadBytes * unit })
-      const { manifest, stats } = shardOf([tableOf(entryOf(1, 2), 30 * unit), newer])
+      const older = tableOf(entryOf(1, 2), 30 * unit, measured({ replaced: deadBytes / 30 }))
+      const { manifest, stats } = shardOf([older, tableOf(entryOf(2, 1), bytes * unit)])
       return Number(debt(manifest, stats).toFixed(3))
     }
     assert.deepEqual([debtOf(10, 10), debtOf(18.125, 18.125), debtOf(26.25, 26.25)], [0, 0.5, 1])
@@ -910,17 +915,21 @@ test('CompactionPolicy.debt() follows the overwritten share of the data, whateve
 })
 
 test('CompactionPolicy: one compaction takes at most an eighth of a shard', () => {
-  const { manifest, stats } = shardOf([tableOf(entryOf(1, 1), 8e6), tableOf(entryOf(2), 4e6, { deadBytes: 64e6 })])
+  const { manifest, stats } = shardOf([
+    tableOf(entryOf(1, 1), 8e6, measured({ replaced: 0.5 })),
+    tableOf(entryOf(2), 4e6),
+  ])
   assert.equal(pickCompaction(manifest, stats, atWork)?.inputBytes, 24e6)
 })
 
-test('CompactionPolicy: a small flush that deletes half of the large values starts a compaction', () => {
+test('CompactionPolicy: dead records count whatever their size if filters and indexes are short of memory', () => {
   const values = tableOf(entryOf(1, 1), 100_000, { records: 1600 })
   const { entry, stats: flushed } = tableOf(entryOf(2), 2000, { records: 800, tombstones: 800 })
   const deadBytes = deadBytesOfFlush(flushed, 1, shardOf([values]).stats)
   assert.equal(deadBytes, values.stats.fileBytes / 2)
   const { manifest, stats } = shardOf([values, { entry, stats: { ...flushed, deadBytes } }])
-  assert.equal(pickCompaction(manifest, stats, atWork)?.reason, 'dead')
+  assert.equal(pickCompaction(manifest, stats, atWork), undefined)
+  assert.equal(pickCompaction(manifest, stats, { ...atWork, isShortOfMemory: true })?.reason, 'dead')
 })
 
 test('CompactionPolicy.debt() for runs and pending bytes never falls with another flush', () => {

@@ -8,7 +8,6 @@ import { BucketLimits } from '../../../../../src/config.ts'
 import { ControlWord } from '../../../../../src/engine/storage/shard-memory.ts'
 import { fullCompaction } from '../../../../../src/engine/storage/tables/compaction/compaction-policy.ts'
 import { CompactionScheduler } from '../../../../../src/engine/storage/tables/compaction/compaction-scheduler.ts'
-import type { MemoryDeletions } from '../../../../../src/engine/storage/tables/compaction/memory-deletions.ts'
 import { noPurgeTimes, type PurgeTimes, purgeShareUnit } from '../../../../../src/engine/storage/tables/purge-times.ts'
 import { TableManifest } from '../../../../../src/engine/storage/tables/table-manifest.ts'
 import type { TableStats } from '../../../../../src/engine/storage/tables/table-stats.ts'
@@ -34,8 +33,7 @@ class Scene {
       control: new Int32Array(ControlWord.runningCompactions + 1),
       idleThreads: undefined,
       sliceBytesMin: 0,
-      buckets: () => ({ live: new Set(), below: 0 }),
-      deletions: { restart: () => {}, tick: () => false, of: () => 0 } as unknown as MemoryDeletions,
+      isShortOfMemory: () => false,
       stableMsOf: (partition) => this.stableMs[partition],
     })
     this.write('0000000000000001', tombstonesUntil(this.nowMs + 15_000))
