@@ -83,12 +83,13 @@ export function largeTable(evidence: LargeEvidence): string {
     ),
   ]
   if (halfDeleted !== undefined) {
-    const { space, deletes, settle } = halfDeleted
+    const { space, deletes, settle, ownHeapBytes } = halfDeleted
+    const ownHeap = ownHeapBytes === undefined ? '' : ` The test's own heap took ${text(ownHeapBytes / 1e6)} MB of it.`
     lines.push(
       '',
       `Deleting every second key shrank the tables from ${gigabytes(sizes.at(-1)!.read.space.tableBytes)} to ${gigabytes(space.tableBytes)}. The deletes and their`,
       `compactions took ${text((deletes.ms + settle.ms) / 1000)} s, and wrote ${gigabytes(deletes.writtenBytes + settle.writtenBytes)}. Resident memory, with the test's own, peaked at`,
-      `${text(halfDeleted.residentBytes / 1e6)} MB, against a plan of ${text(residentBytesMax(memoryBytes) / 1e6)} MB.`,
+      `${text(halfDeleted.residentBytes / 1e6)} MB, against a plan of ${text(residentBytesMax(memoryBytes) / 1e6)} MB.${ownHeap}`,
     )
   }
   return lines.join('\n')
@@ -137,8 +138,7 @@ function storageFor(
   const plannedGiB = residentBytesMax(memoryGiB * GiB, { isMember: true }) / GiB
   return {
     ...{ keys, liveBytes, memoryPerKey, memoryGiB },
-    // The page advises a limit of a quarter above the plan.
-    limitGiB: Math.ceil(1.25 * plannedGiB),
+    limitGiB: Math.ceil(plannedGiB),
     diskGB: Math.ceil((overwriteFactor * liveBytes + memoryGiB * GiB) / 1e9),
   }
 }

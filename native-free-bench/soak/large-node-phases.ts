@@ -120,12 +120,13 @@ class LargeStore {
   async delete() {
     await this.#open()
     const deletes = await this.#write(0, 2, (index) => ({ op: 'delete', key: keyOf(index) }))
+    const own: { ownHeapBytes?: number } = { ownHeapBytes: process.memoryUsage().heapTotal }
     const settle = await costOf(1, () => this.#settle(quietMs.afterDeletes))
     for (let count = 0; count < gets; count++) {
       const index = random.below(this.#phase.keys)
       await this.#check(index, index % 2 === 1)
     }
-    return { deletes, settle, space: this.#space(), residentBytes: peakResidentBytes() }
+    return { deletes, settle, space: this.#space(), residentBytes: peakResidentBytes(), ...own }
   }
 
   async #open(): Promise<void> {

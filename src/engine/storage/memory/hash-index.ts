@@ -106,6 +106,11 @@ export class HashIndex {
     return (this.#chunkCount - this.#freeChunks.length) * chunkBytes + this.#directoryTop * 4
   }
 
+  /** Like `bytesUsed`, but with the chunks that were freed. */
+  get bytesTouched(): number {
+    return this.#chunkCount * chunkBytes + this.#directoryTop * 4
+  }
+
   /** Number of chunks ever used. The memory of later chunks was never touched. */
   get chunksTaken(): number {
     return this.#chunkCount

@@ -53,6 +53,9 @@ export type SharedCacheMemory = {
   readonly frameBytes: number
 }
 
+/** A part of a slab. `start` is an offset in bytes. */
+export type SlabArea = { slab: number; start: number; bytes: number }
+
 /** Reserves address space for a cache of at most `bytes`. Only enabled ways use memory, see `grow`. */
 export function createSharedCacheMemory(bytes: number, frameBytes: number): SharedCacheMemory {
   const sets = Math.max(1, Math.floor(bytes / (waysMax * frameBytes)))
@@ -74,6 +77,8 @@ export class SharedCache {
   readonly #framesI32: readonly Int32Array[]
   readonly #framesPerSlab: number
   readonly frameBytes: number
+  /** Whether the frames above the enabled ways have another owner. Only the shard thread knows it. */
+  #hasShrunk = false
   #refused = 0
   #stampWord = 0
   #stamp = 0
@@ -111,7 +116,7 @@ export class SharedCache {
   }
 
   get isComplete(): boolean {
-    return this.ways === waysMax
+    return this.ways === waysMax || this.#hasShrunk
   }
 
   /** Number of pieces evicted, by any thread. Wraps as a u32, and may miss some. */
@@ -122,6 +127,37 @@ export class SharedCache {
   /** Enables one more way. Only the shard thread may call it. Memory once used stays with the process. */
   grow(): void {
     if (!this.isComplete) Atomics.add(this.#control, ControlWord.ways, 1)
+  }
+
+  /**
+   * Disables the last way for good, and returns its frames, which the caller may overwrite. Returns
+   * none if there is no way, or if another thread is filling a frame. Only the shard thread may call it.
+   */
+  shrink(): SlabArea[] {
+    const sets = this.#sets
+    const way = this.ways - 1
+    if (way < 0) return []
+    // `insert` reads the ways under the lock of its set, so it no longer fills this one once the
+    // loop has passed that set.
+    Atomics.store(this.#control, ControlWord.ways, way)
+    for (let base = 0; base < sets.length; base += setWords) {
+      if (Atomics.compareExchange(sets, base + SetWord.lock, 0, 1) !== 0) {
+        Atomics.store(this.#control, ControlWord.ways, way + 1)
+        return []
+      }
+      // No piece has the namespace 0. The new stamp stops readers that have already found the piece.
+      sets[base + SetWord.namespaces + way] = 0
+      Atomics.add(sets, base + SetWord.stamps + way, 2)
+      Atomics.store(sets, base + SetWord.lock, 0)
+    }
+    this.#hasShrunk = true
+    const { slabBytesMax } = StorageLimits
+    const wayBytes = this.#setCount * this.frameBytes
+    return this.#framesU8.flatMap((_, slab) => {
+      const start = Math.max(0, way * wayBytes - slab * slabBytesMax)
+      const end = Math.min(slabBytesMax, (way + 1) * wayBytes - slab * slabBytesMax)
+      return start < end ? { slab, start, bytes: end - start } : []
+    })
   }
 
   /**
@@ -189,14 +225,16 @@ export class SharedCache {
     mayDisplace?: boolean,
   ): boolean {
     if ((headWords + words) * 4 > this.frameBytes) return false
-    const ways = this.#control[ControlWord.ways]!
+    let ways = this.#control[ControlWord.ways]!
     const sets = this.#sets
     const set = this.#setOf(namespace, piece)
     const base = set * setWords
     let way = this.#emptyWay(base, ways)
     if (way < 0 && (ways === 0 || !(mayDisplace ?? this.#mayDisplace()))) return false
     if (Atomics.compareExchange(sets, base + SetWord.lock, 0, 1) !== 0) return false
-    if (!this.#holds(base, namespace, piece)) {
+    // The cache may have shrunk meanwhile.
+    ways = Atomics.load(this.#control, ControlWord.ways)
+    if (ways > 0 && !this.#holds(base, namespace, piece)) {
       way = this.#emptyWay(base, ways)
       if (way < 0) {
         way = this.#victim(base, ways)
@@ -212,7 +250,7 @@ export class SharedCache {
       Atomics.add(sets, stampWord, 1)
     }
     Atomics.store(sets, base + SetWord.lock, 0)
-    return true
+    return ways > 0
   }
 
   /** Like `insert`, for a piece larger than a frame. Ignores pieces too large for the cache. */

@@ -2,6 +2,10 @@
  * Enforces a shard's memory budget, and decides which allocations it allows. Segments, index, table
  * filters and the data of lists share one budget. Some segments are reserved, so that deletes and
  * the recycler always find space. Table caches get what is left over.
+ *
+ * The process keeps all shared memory that it has ever touched. Say the hash table shrinks after a
+ * flush: its memory is no longer used, but caches and segments still cannot have it. So they grow
+ * only into the part of the budget that nothing has touched.
  */
 
 import { SunwiseError } from '../../../base/errors.ts'
@@ -49,11 +53,11 @@ const segmentsAllowedMin = 6
 const segmentsShareMax = 5 / 8
 /**
  * Memory that table caches leave free: `spareShare` of the budget, at most `spareBytesMax`, but at
- * least `spareShareMin` of the budget. The index and table metas grow into it. The thread's heap
- * and malloc are outside the budget, and they are larger when caches are full.
+ * least `spareShareMin` of the budget. The index and table metas grow into it. It also pays for
+ * the heaps of the threads and for malloc, which keep the peak of every compaction and compilation.
  */
-const spareShare = 3 / 20
-const spareBytesMax = 20 * 1024 * 1024
+const spareShare = 1 / 4
+const spareBytesMax = 32 * 1024 * 1024
 const spareShareMin = 1 / 32
 const cachesGrowMs = 500
 /** Writers are slowed down above this compaction debt, or when less than `marginShare` of the segments is free. */
@@ -119,8 +123,17 @@ export class MemoryBudget {
     // The process never releases memory that it has touched. So segments must leave space from the
     // start for the index and the table metadata.
     const bytes = Math.min(this.#budgetBytes - this.#otherBytes(), this.#budgetBytes * segmentsShareMax)
-    const allowed = Math.max(segmentsAllowedMin, Math.floor(bytes / this.#arena.segmentBytes))
+    const { segmentBytes } = this.#arena
+    const affordableBytes = this.#segmentsTouched * segmentBytes + Math.max(0, this.#untouchedBytes())
+    const allowed = Math.max(segmentsAllowedMin, Math.floor(Math.min(bytes, affordableBytes) / segmentBytes))
     return Math.min(allowed, this.#arena.segments)
+  }
+
+  /** Returns the part of the budget that nothing has ever used. Negative if the shard has exceeded it. */
+  #untouchedBytes(): number {
+    const { view } = this.#tables
+    const recordBytes = this.#segmentsTouched * this.#arena.segmentBytes + this.#index.bytesTouched
+    return this.#budgetBytes - recordBytes - this.listBytes - view.metas.bytesTouched - view.cacheBytes
   }
 
   /** Returns how many segments data may use. The rest is for deletes and the recycler. */
@@ -262,19 +275,24 @@ export class MemoryBudget {
     return new SunwiseError('STORE_FULL', message)
   }
 
-  /** Lets table caches grow into memory that nothing else has ever used, and that hash trees will not need. */
+  /**
+   * Lets table caches grow into memory that nothing has ever used, and that hash trees will not
+   * need. Tells the table metas how much of it is left.
+   */
   growCaches(monotonicMs: number, trees: { plannedBytes(shards: number): number }): void {
     this.#segmentsTouched = Math.max(this.#segmentsTouched, this.#log.segmentsUsed)
     if (monotonicMs < this.#cachesGrowMs) return
     this.#cachesGrowMs = monotonicMs + cachesGrowMs
-    const takenBytes = this.#segmentsTouched * this.#arena.segmentBytes + this.#otherBytes()
+    const { view } = this.#tables
+    const treeBytes = trees.plannedBytes(this.#options.shards)
     const spareBytes = Math.max(
       this.#budgetBytes * spareShareMin,
       Math.min(this.#budgetBytes * spareShare, spareBytesMax),
-      // Caches never shrink. If the data doubles, filters and indexes double too.
-      this.#tables.bytesUsed - this.#tables.view.cacheBytes,
+      // If the data doubles, filters and indexes double too, and would take the caches' memory for good.
+      view.bytesUsed,
     )
-    this.#tables.growCaches(this.#budgetBytes - spareBytes - takenBytes - trees.plannedBytes(this.#options.shards))
+    this.#tables.growCaches(this.#untouchedBytes() - treeBytes - spareBytes)
+    view.metas.spareBytes = this.#untouchedBytes() - treeBytes
   }
 
   // The disk.

@@ -107,6 +107,41 @@ test('SharedCache keeps pieces that are read often and evicts those read once (s
   assert.ok(misses < 0.02 * 200 * hot.length, `${misses} of ${200 * hot.length} reads of hot pieces missed`)
 })
 
+test('SharedCache.shrink() stops readers and writers of the last way, and keeps the other pieces', (t) => {
+  const memory = createSharedCacheMemory(8 * frameBytes, frameBytes)
+  const [own, other] = [new SharedCache(memory), new SharedCache(memory)]
+  for (let way = 0; way < 3; way++) own.grow()
+  for (const piece of [0, 1, 2]) insert(other, 1, piece)
+  // Another thread is filling a frame of the only set.
+  new Int32Array(memory.sets)[0] = 1
+  assert.deepEqual([own.shrink(), own.ways], [[], 3])
+  new Int32Array(memory.sets)[0] = 0
+
+  assert.ok(other.find(1, 2))
+  assert.deepEqual(own.shrink(), [{ slab: 0, start: 2 * frameBytes, bytes: frameBytes }])
+  assert.equal(other.isUnchanged(), false)
+  assert.deepEqual(
+    [0, 1, 2].map((piece) => holds(other, 1, piece)),
+    [true, true, false],
+  )
+  own.grow()
+  assert.equal(own.ways, 2)
+
+  // The cache shrinks twice more after a writer has read the ways, and before it takes the lock.
+  const frames = new Uint8Array(memory.frames[0]!)
+  const { compareExchange } = Atomics
+  const shrinkFirst = (...args: Parameters<typeof compareExchange>) => {
+    lock.mock.restore()
+    assert.equal(own.shrink().length + own.shrink().length, 2)
+    frames.fill(0)
+    return compareExchange(...args)
+  }
+  const lock = t.mock.method(Atomics, 'compareExchange', shrinkFirst)
+  const piece = new Int32Array(8).fill(1)
+  assert.equal(other.insert(1, 3, piece, 0, piece, 0, 8, true), false)
+  assert.deepEqual([other.ways, frames.includes(1)], [0, false])
+})
+
 test('SharedCache never returns torn or wrong pieces to concurrent threads (slow)', {
   timeout: 60_000 * scale,
 }, async (t) => {

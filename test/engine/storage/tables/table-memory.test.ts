@@ -147,7 +147,7 @@ test('Store: table caches leave enough space for filters and indexes to double (
   for (let index = 0; index < 2_500; index++) assert.equal(run.put(nameOf(index), 'v'.repeat(60)), undefined)
   run.rest()
   run.fixture.close()
-  for (let budgetBytes = 40_000; budgetBytes < 60_000; budgetBytes += 1_000) {
+  for (let budgetBytes = 40_000; budgetBytes < 120_000; budgetBytes += 2_000) {
     run.start({ budgetBytes })
     for (let index = 0; index < 50; index++) run.fixture.get(toBytes(nameOf(index)))
     run.pass(600)

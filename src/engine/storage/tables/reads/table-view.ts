@@ -28,10 +28,16 @@ import { Limits, ThreadLimits } from '../../../../config.ts'
 import type { Crc32, Disk, DiskFile } from '../../../../env.ts'
 import type { ActorId } from '../../../../model/versions/version-set.ts'
 import { createSlabs } from '../../memory/arena.ts'
-import { createSharedCacheMemory, SharedCache, type SharedCacheMemory } from '../../memory/shared-cache.ts'
+import {
+  createSharedCacheMemory,
+  SharedCache,
+  type SharedCacheMemory,
+  type SlabArea,
+} from '../../memory/shared-cache.ts'
 import { blockBytesWanted, MetaWord, type TableId } from '../format/sstable.ts'
 import { loadMeta, metaActors, readActorCount, readTableFoot, tableCorrupt } from '../format/sstable-meta.ts'
 import { type JournaledTable, joinMetas, readPieces } from '../format/table-journal.ts'
+import { granuleBytes, MetaMemory } from './meta-memory.ts'
 
 /** Maximum number of tables per partition. Writers are stopped well before this limit. */
 export const runsMax = 32
@@ -66,7 +72,6 @@ export const SlotWord = { handle: 0, slab: 1, meta: 2, tableIdLow: 3, actorIndic
 
 /** Handle of a table that cannot be read. */
 export const noHandle = -1
-const granuleBytes = 4096
 /**
  * Maximum size of a record in the record cache, in bytes. Larger records fill much of a frame of
  * the block cache, so that cache serves them well enough.
@@ -81,6 +86,7 @@ export type TableMemory = {
   readonly runs: SharedArrayBuffer
   readonly slots: SharedArrayBuffer
   readonly pins: SharedArrayBuffer
+  /** Includes the frames of the caches, which metas may take over (meta-memory.ts). */
   readonly metas: readonly SharedArrayBuffer[]
   readonly blocks: SharedCacheMemory
   readonly records: SharedCacheMemory
@@ -89,6 +95,8 @@ export type TableMemory = {
 /** Reserves address space for metas and caches. Memory that is not touched costs nothing. */
 export function createTableMemory(metaBytes: number, cacheBytes: number): TableMemory {
   const metas = createSlabs(Math.ceil(metaBytes / granuleBytes) * granuleBytes)
+  const blocks = createSharedCacheMemory(cacheBytes * (1 - recordsShare), blockBytesWanted)
+  const records = createSharedCacheMemory(cacheBytes * recordsShare, recordFrameBytes)
   const control = new SharedArrayBuffer(256 + (3 * Limits.partitions) / 8)
   new Int32Array(control)[ViewWord.version] = 2
   return {
@@ -96,14 +104,11 @@ export function createTableMemory(metaBytes: number, cacheBytes: number): TableM
     runs: new SharedArrayBuffer(Limits.partitions * runsMax * 4),
     slots: new SharedArrayBuffer(tableSlotsMax * slotWords * 4),
     pins: new SharedArrayBuffer(readersMax * pinWords * 4),
-    metas,
-    blocks: createSharedCacheMemory(cacheBytes * (1 - recordsShare), blockBytesWanted),
-    records: createSharedCacheMemory(cacheBytes * recordsShare, recordFrameBytes),
+    metas: [...metas, ...blocks.frames, ...records.frames],
+    blocks,
+    records,
   }
 }
-
-/** A part of a slab of metas. `start` is an offset in bytes. */
-type SlabArea = { slab: number; start: number; bytes: number }
 
 /** An open table with its memory: in the view, about to be added, or about to be closed. */
 export type OpenTable = Readonly<SlabArea> & {
@@ -137,10 +142,7 @@ export class TableView {
   readonly #freeSlots: number[] = []
   #slotsUsed = 0
   #openings = 0
-  /** Free memory in the slabs, sorted by position. */
-  readonly #free: SlabArea[]
-  /** Memory used by metas, in bytes. */
-  bytesUsed = 0
+  readonly metas: MetaMemory
   readonly #blocks: SharedCache
   readonly #records: SharedCache
   /** Tables removed from the runs, with the first version that does not name them. */
@@ -155,9 +157,14 @@ export class TableView {
     this.#pins = new Int32Array(pins)
     this.#u8 = metas.map((slab) => new Uint8Array(slab))
     this.#i32 = metas.map((slab) => new Int32Array(slab))
-    this.#free = metas.map((slab, index) => ({ slab: index, start: 0, bytes: slab.byteLength }))
     this.#blocks = new SharedCache(options.memory.blocks)
     this.#records = new SharedCache(options.memory.records)
+    this.metas = new MetaMemory(options.memory, this.#blocks, this.#records)
+  }
+
+  /** Memory used by metas, in bytes. */
+  get bytesUsed(): number {
+    return this.metas.bytesUsed
   }
 
   /** Current size of the caches, in bytes. */
@@ -165,9 +172,11 @@ export class TableView {
     return this.#blocks.bytes + this.#records.bytes
   }
 
-  /** Size of the caches' next growth step, in bytes. 0: they have their maximum size. */
+  /** Size of the caches' next growth step, in bytes. 0: they cannot grow. */
   get cacheGrowthBytes(): number {
-    return this.#blocks.isComplete ? 0 : this.#blocks.bytesPerWay + this.#records.bytesPerWay
+    return this.#blocks.isComplete || this.#records.isComplete
+      ? 0
+      : this.#blocks.bytesPerWay + this.#records.bytesPerWay
   }
 
   /** Number of entries that the caches have evicted. */
@@ -184,7 +193,7 @@ export class TableView {
     Atomics.add(this.#control, ViewWord.slowReads, 1)
   }
 
-  /** Grows the caches by `cacheGrowthBytes`. They never shrink. */
+  /** Grows the caches by `cacheGrowthBytes`. */
   growCaches(): void {
     this.#blocks.grow()
     this.#records.grow()
@@ -231,7 +240,7 @@ export class TableView {
     let memory: SlabArea | undefined
     try {
       const meta = load(file, (metaBytes, actorCount) => {
-        memory = this.#take(metaBytes + 2 * actorCount)
+        memory = this.metas.take(metaBytes + 2 * actorCount)
         return this.#i32[memory.slab]!.subarray(memory.start / 4, (memory.start + metaBytes) / 4)
       })
       const { slab, start } = memory!
@@ -249,7 +258,7 @@ export class TableView {
       return { tableId, file, slot, ...memory!, meta, actors, reads: 0 }
     } catch (error) {
       file.close()
-      if (memory !== undefined) this.#give(memory)
+      if (memory !== undefined) this.metas.give(memory)
       throw error
     }
   }
@@ -344,7 +353,7 @@ export class TableView {
   #close(table: OpenTable): void {
     table.file?.close()
     this.#freeSlots.push(table.slot)
-    this.#give({ slab: table.slab, start: table.start, bytes: table.bytes })
+    this.metas.give({ slab: table.slab, start: table.start, bytes: table.bytes })
   }
 
   /** Returns the version of the oldest pin. 0: no thread is reading. */
@@ -369,40 +378,5 @@ export class TableView {
     if (indices.every((index, position) => index === position)) return 0
     for (const [position, index] of indices.entries()) putU16(u8, at + 2 * position, index)
     return at >>> 2
-  }
-
-  /** Allocates from the first free area that is large enough. */
-  #take(bytes: number): SlabArea {
-    const wanted = Math.ceil(bytes / granuleBytes) * granuleBytes
-    const index = this.#free.findIndex((run) => run.bytes >= wanted)
-    const run = this.#free[index]
-    if (run === undefined) {
-      const message = `Cannot open a table: there is no memory for ${wanted} bytes of its filter and index; start with more --memory`
-      throw new SunwiseError('STORE_FULL', message)
-    }
-    const taken = { slab: run.slab, start: run.start, bytes: wanted }
-    run.start += wanted
-    run.bytes -= wanted
-    if (run.bytes === 0) this.#free.splice(index, 1)
-    this.bytesUsed += wanted
-    return taken
-  }
-
-  #give(memory: SlabArea): void {
-    if (memory.bytes === 0) return
-    this.bytesUsed -= memory.bytes
-    const free = this.#free
-    let index = free.findIndex(
-      (run) => run.slab > memory.slab || (run.slab === memory.slab && run.start > memory.start),
-    )
-    if (index < 0) index = free.length
-    free.splice(index, 0, { ...memory })
-    for (let left = Math.max(0, index - 1); left < free.length - 1 && left <= index; ) {
-      const [a, b] = [free[left]!, free[left + 1]!]
-      if (a.slab === b.slab && a.start + a.bytes === b.start) {
-        a.bytes += b.bytes
-        free.splice(left + 1, 1)
-      } else left++
-    }
   }
 }
