@@ -46,8 +46,14 @@ import { checkPinned, type PinnedDirectory } from './pinned-directory.ts'
 import { ReadScheduler, type ScheduledRead } from './read-scheduler.ts'
 import { fdatasync, fdatasyncSync, fsync, fsyncSync } from './syncs.ts'
 
-/** Zeros that `zeroFill` writes at a time. */
-const zeros = new Uint8Array(1024 * 1024)
+/**
+ * Zeros of one write of `zeroFill`. Linux caches a file in units as large as the writes that created
+ * it, and a later write makes its whole unit dirty. After writes of 1 MiB, each sync of the log would
+ * count as up to 1 MiB written.
+ */
+const zeros = new Uint8Array(16 * 1024)
+/** These writes start together, because a busy thread takes long to react to the end of each. */
+const zeroWritesAtOnce = 64
 const fileMode = 0o600
 const directoryMode = 0o700
 /** All disks of a thread share one scheduler, because an inline read delays the reads of all of them. */
@@ -384,7 +390,7 @@ export function zeroFill(descriptor: number, bytes: number, done: (error: unknow
   let at = oldBytes
   const fail = (error: unknown): void => {
     try {
-      if (at > oldBytes) ftruncateSync(descriptor, oldBytes)
+      ftruncateSync(descriptor, oldBytes)
     } catch {
       // Report the first error, which is more useful. The file keeps some zeros, as `Disk` allows.
     }
@@ -392,11 +398,18 @@ export function zeroFill(descriptor: number, bytes: number, done: (error: unknow
   }
   const extend = (): void => {
     if (at >= bytes) return fsync(descriptor, (error) => (error === null ? done(undefined) : fail(error)))
-    write(descriptor, zeros, 0, Math.min(zeros.length, bytes - at), at, (error, written) => {
-      if (error !== null) return fail(error)
-      at += written
-      extend()
-    })
+    let running = 0
+    let failure: unknown
+    const fill = (start: number, end: number): void =>
+      write(descriptor, zeros, 0, end - start, start, (error, written) => {
+        if (error === null && start + written < end) return fill(start + written, end)
+        failure ??= error ?? undefined
+        if (--running > 0) return
+        if (failure === undefined) extend()
+        else fail(failure)
+      })
+    for (; running < zeroWritesAtOnce && at < bytes; running++, at += zeros.length)
+      fill(at, Math.min(bytes, at + zeros.length))
   }
   extend()
 }

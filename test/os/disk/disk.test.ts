@@ -111,6 +111,23 @@ test('HostDisk.create() releases the disk space after an error', { skip: lacksPr
   assert.deepEqual(stdout.trim().split('\n'), ['DISK_FAILED 1000', 'DISK_FAILED'], stderr)
 })
 
+test('HostDisk.create() prepares a file so that a small write makes little of it dirty', {
+  skip: lacksFile('/proc/thread-self/io'),
+}, async (t) => {
+  const disk = new HostDisk(temporaryDirectory(t))
+  const bytes = 4 * 1024 * 1024 + 100
+  const file = await new Promise<DiskFile>((resolve, reject) =>
+    disk.create('a', bytes, (error, created) => (created ? resolve(created) : reject(error))),
+  )
+  t.after(() => file.close())
+  assert.equal(file.sizeNow(), bytes)
+  const dirtied = (): number => Number(/^write_bytes: (\d+)/m.exec(readFileSync('/proc/thread-self/io', 'utf8'))![1])
+  const before = dirtied()
+  file.writeNow(new Uint8Array(100), 0, 100, 3 * 1024 * 1024)
+  // Some systems have pages of 64 KiB.
+  assert.ok(dirtied() - before <= 128 * 1024, `${dirtied() - before} bytes are dirty`)
+})
+
 test('diskError() names the operation and path, keeps the cause and marks temporary errors', () => {
   const system = (code: string): Error => Object.assign(new Error(`${code}: it failed`), { code })
   for (const code of ['ENOSPC', 'EDQUOT']) {
