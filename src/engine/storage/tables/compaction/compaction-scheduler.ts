@@ -22,7 +22,7 @@ import type { ManifestEntry, TableManifest } from '../table-manifest.ts'
 import type { StatsById, TableStats } from '../table-stats.ts'
 import { compactionDefaults } from './compaction-parameters.ts'
 import { type BusyRange, type Compaction, type CompactionState, pickCompaction } from './compaction-policy.ts'
-import { compactionSpaceBytes } from './compaction-space.ts'
+import { compactionSpaceBytes, rewriteWithin } from './compaction-space.ts'
 
 /** A shard's view of the disk. */
 export type DiskState = {
@@ -245,10 +245,14 @@ export class CompactionScheduler {
       const isFreeing =
         picked.reason === 'dead' || picked.reason === 'rewrite' || picked.droppedBytes > picked.inputBytes / 2
       const compactionBytes = freeBytes * (isDiskFull && !isFreeing ? lowYieldSpaceShare : 1)
-      if (!isLowOnSpace || compactionSpaceBytes(picked, manifest, stats) <= compactionBytes) {
+      const fits = !isLowOnSpace || compactionSpaceBytes(picked, manifest, stats) <= compactionBytes
+      const chosen = fits
+        ? picked
+        : rewriteWithin(freeBytes, candidates, [...reservedRanges, ...claimed], this.readsMemory)
+      if (chosen !== undefined) {
         // Another thread may find another compaction.
         this.#mayHaveWork = true
-        return picked
+        return chosen
       }
       // Count a lack of space only if the disk is full or compaction is far behind.
       if (!this.#failedForSpace && (isDiskFull || debt > debtHigh)) this.spaceShortages++

@@ -159,9 +159,9 @@ test('Dead space: a full disk accepts writes again once its large values are del
   const large: string[] = []
   for (let index = 0; !node.reserve.isFull; index++) {
     assert.ok(index < 30_000, 'The disk fills up')
-    const isLarge = index % 70 === 0
-    const code = node.put(`key${index}`, isLarge ? 'x'.repeat(20_000) : 'x')
-    if (isLarge && code === undefined) large.push(`key${index}`)
+    const [key, isLarge] = [`{${index % 7}}key${index}`, index % 100 === 0]
+    const code = node.put(key, isLarge ? 'x'.repeat(20_000) : 'x')
+    if (isLarge && code === undefined) large.push(key)
     if (index % 8 === 0) node.pass(20)
     if (code !== undefined) node.pass(6_000)
   }
