@@ -112,7 +112,7 @@ export class ClusterMember {
    * @throws CATALOG_CORRUPT, DISK_FAILED
    */
   constructor(options: ClusterMemberOptions) {
-    const { nodeId: self, clock, catalog, crc32, clusterKey } = options
+    const { nodeId: self, clock, catalog, clusterKey } = options
     this.#options = options
     options.sharedReplicaMap.clusterKey = clusterKey
     const nowMs = clock.monotonicMs()
@@ -292,7 +292,6 @@ export class ClusterMember {
     })
     const requestServer = new PeerRequestServer({
       clock,
-      crc32,
       replicaMap,
       replicaPlans,
       replicas,

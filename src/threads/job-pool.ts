@@ -1,7 +1,7 @@
 /**
  * Implements `Jobs` with piscina. Flushes have their own thread, because writers wait for them.
  * They never queue behind a compaction, which may take seconds. Ingests use the same thread,
- * because flushes wait for them. Threads start with the first job and end after a while without
+ * because flushes wait for them. The chunks of transfers have threads of their own too. Threads start with the first job and end after a while without
  * jobs.
  */
 import type { Piscina } from 'piscina'
@@ -28,12 +28,15 @@ const closeMs = 2_000
 /** Pause before the next attempt after a thread could not start. */
 const threadIdleMs = 1_000
 
+/** The jobs of a lane share its threads, and wait for no others. */
+type Lane = 'urgent' | 'transfers' | 'background'
+const lanes: Readonly<Record<string, Lane>> = { flush: 'urgent', ingest: 'urgent', chunk: 'transfers' }
+
 export class JobPool implements Jobs {
   readonly #directory: JobTask['directory']
   readonly #compactionThreads: number
   readonly #control = new SharedArrayBuffer(12)
-  #urgent: Promise<Piscina> | undefined
-  #background: Promise<Piscina> | undefined
+  readonly #pools = new Map<Lane, Promise<Piscina>>()
   readonly #running = new Set<Promise<void>>()
   #isClosed = false
 
@@ -51,10 +54,10 @@ export class JobPool implements Jobs {
         undefined,
       )
     }
-    const isThrottled = kind !== 'flush' && kind !== 'ingest'
-    if (isThrottled) this.#background ??= makePool(this.#compactionThreads)
-    else this.#urgent ??= makePool(1)
-    const pool = isThrottled ? this.#background! : this.#urgent!
+    const lane = lanes[kind] ?? 'background'
+    const isThrottled = lane !== 'urgent'
+    const pool = this.#pools.get(lane) ?? makePool(lane === 'background' ? this.#compactionThreads : 1)
+    this.#pools.set(lane, pool)
     const task: JobTask = { kind, input, directory: this.#directory, control: this.#control, isThrottled }
     const result: Promise<JobResult> = pool.then((threads) => threads.run(task, { name: 'runJob' }))
     const running = result.then(
@@ -87,7 +90,7 @@ export class JobPool implements Jobs {
     Atomics.store(control, JobControl.cancelled, 1)
     Atomics.notify(control, JobControl.cancelled)
     await within(closeMs, Promise.all(this.#running))
-    await Promise.all([this.#urgent, this.#background].map(async (pool) => (await pool)?.destroy()))
+    await Promise.all(this.#pools.values().map(async (pool) => (await pool).destroy()))
   }
 }
 

@@ -18,8 +18,23 @@ const transfers = (name: string) => ({
   file: 'test/sim/cluster/topology/transfers-sim.test.ts',
   name: `Transfers: ${name}`,
 })
+const chunks = (name: string) => ({ file: 'test/engine/storage/tables/chunk.test.ts', name: `Chunks: ${name}` })
 
 export const bugs: readonly Bug[] = [
+  {
+    name: 'closes the tables of a chunk before its job has run',
+    patch: { file: 'src/engine/storage/tables/reads/chunk-reads.ts', find: 'table.reads++', replace: 'void table' },
+    test: chunks('each shows the moment of its request'),
+  },
+  {
+    name: 'sends keys of tables beyond those that the shard has listed in memory',
+    patch: {
+      file: 'src/engine/storage/tables/chunk.ts',
+      find: 'index + 1 === resident.covered ? resident.end : undefined',
+      replace: 'undefined',
+    },
+    test: chunks('together they have the newest record of each key once'),
+  },
   {
     name: 'stores chunks without checking them',
     plant: () =>

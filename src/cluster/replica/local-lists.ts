@@ -62,8 +62,8 @@ export class LocalLists {
         if (loss !== undefined) return done(loss, undefined)
       }
       // A sole replica does not continue in the next shard. Its caller is on this node, and sends
-      // each shard its own request with the full limits.
-      if (page === undefined || request.sole !== undefined) return done(error, page)
+      // each shard its own request with the full limits. Nor does a chunk, whose checksum is the shard's.
+      if (page === undefined || request.sole !== undefined || request.isChunk) return done(error, page)
       const { entries, covered, end } = page
       const isShardDone = end === undefined && covered < partitions.length && shardAt(covered) !== shardAt(0)
       // The limit of tallies says where to split a partition, so it must be the same on all shards.

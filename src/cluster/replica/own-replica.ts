@@ -101,10 +101,22 @@ export class OwnReplica extends Replica {
 
   page(request: ReplicaListRequest, { purpose, timeoutMs }: ReplicaCall, done: Callback<StoredPage>): void {
     if (purpose !== 'repair') return this.#shards.list(request, timeoutMs, done)
+    const { partitions, bucketId, after, limit, bytesMax, borrows } = request
+    const chunk = {
+      partitions,
+      bucketId,
+      prefix: noBytes,
+      after,
+      limit,
+      bytesMax,
+      borrows,
+      withValues: true,
+      isChunk: true,
+    }
     this.#budget!.read(
       timeoutMs,
       (charge) =>
-        this.#shards.list(request, timeoutMs, (error, page) => {
+        this.#shards.list(chunk, timeoutMs, (error, page) => {
           charge(page?.entries.length ?? error!)
           done(error, page)
         }),

@@ -14,7 +14,7 @@ import { type Handler, RequestFlag, type RequestFrame, type Service } from '../.
 import { ResponseFlag, ResponseFrame } from '../../engine/frames/response-frame.ts'
 import { decodeList, isWithinLimits, pageBytes, writePage } from '../../engine/shard/list-codec.ts'
 import { hasMetadataAt, recordHeaderBytes } from '../../engine/storage/record.ts'
-import type { Clock, Crc32 } from '../../env.ts'
+import type { Clock } from '../../env.ts'
 import { hasPosition } from '../masks.ts'
 import { bucketDeleted, tooLate, wrongEpoch } from '../request-errors.ts'
 import type { Acceptor } from './acceptor.ts'
@@ -27,7 +27,6 @@ import type { Replicas } from './replicas.ts'
 
 export type PeerRequestServerOptions = {
   readonly clock: Clock
-  readonly crc32: Crc32
   readonly congestion: Pick<Congestion, 'recordChunk'>
   readonly replicaMap: () => ReplicaMap
   readonly replicaPlans: ReplicaPlans
@@ -203,7 +202,7 @@ export class PeerRequestServer {
 
   /** Lists the requested partitions, up to the first that this node does not serve. */
   #list({ epoch }: ReceivedPacket, frame: RequestFrame, timeoutMs: number, responder: Handler): void {
-    const { replicas, crc32, congestion, clock } = this.#options
+    const { replicas, congestion, clock } = this.#options
     const { id } = frame
     const request = decodeList(frame)
     if (request === undefined || !isWithinLimits(request))
@@ -213,8 +212,8 @@ export class PeerRequestServer {
       !replicaMap.accepts({ epoch, minEpoch: frame.minEpoch }, partition) || !replicaMap.holds(partition)
     const partitions = upTo(request.partitions, isRefused)
     if (partitions.length === 0) return responder.onResult(wrongEpoch(), id)
-    // A list for repair is a chunk of a transfer. It gets a checksum, and tells the receiver to
-    // slow down if this node is congested (congestion.ts).
+    // A list for repair is a chunk of a transfer. It tells the receiver to slow down
+    // if this node is congested (congestion.ts).
     const isChunk = frame.has(RequestFlag.repair)
     replicas.own.page(
       { ...request, partitions, borrows: true },
@@ -225,7 +224,7 @@ export class PeerRequestServer {
         const isCongested = isChunk && congestion.recordChunk(clock.monotonicMs())
         const flags = (isDurable ? ResponseFlag.durable : 0) | (isCongested ? ResponseFlag.congested : 0)
         const result = new ResponseFrame().create(flags, pageBytes([entries], page.end))
-        writePage(result, [entries], { ...page, checksum: isChunk ? crc32(entries, 0, entries.length) : 0 })
+        writePage(result, [entries], page)
         responder.onResult(result, id)
         result.release()
       },

@@ -18,11 +18,7 @@ import { type Arena, offsetInSlab } from '../storage/memory/arena.ts'
 import type { HashIndex } from '../storage/memory/hash-index.ts'
 import { compareRecords, compareTo, type RecordVisitor, type SortedKeys } from '../storage/memory/sorted-keys.ts'
 import { bucketIdAt } from '../storage/record.ts'
-import {
-  type MergeInput,
-  MergingIterator,
-  type MergingIteratorOptions,
-} from '../storage/tables/reads/merging-iterator.ts'
+import { MergingIterator, mergeOfAll } from '../storage/tables/reads/merging-iterator.ts'
 import type { PageReads } from '../storage/tables/reads/page-reads.ts'
 import type { Tables } from '../storage/tables/tables.ts'
 import {
@@ -47,8 +43,12 @@ const residentVisitsMax = 2 * residentMax
 /** Memory for reading tables that is kept between pages. */
 const buffersBytesKept = 512 * 1024
 
-/** With `outlines`, a page may have the outline of a record instead (../storage/record-outline.ts). */
-export type ListSearch = KeySearch & { readonly outlines?: boolean }
+export type ListSearch = KeySearch & {
+  /** A page may have the outline of a record instead (../storage/record-outline.ts). */
+  readonly outlines?: boolean
+  /** A page has only the keys in memory. */
+  readonly skipsTables?: boolean
+}
 
 export class KeyLister {
   readonly #arena: Arena
@@ -110,8 +110,8 @@ export class KeyLister {
   #search(partition: number, range: ListSearch, order?: SortedKeys, reads?: PageReads): KeyPage | undefined {
     const { bucketId, isReverse, outlines } = range
     const options = { reads, isReverse, outlines, bounds: range, memory: this.#buffers }
-    const inputs = this.#tables.reads.sourcesOf(partition, bucketId, startOf(range), options)
-    const tables = inputs.length === 0 ? undefined : new MergingIterator(mergeOptions(inputs, isReverse))
+    const inputs = range.skipsTables ? [] : this.#tables.reads.sourcesOf(partition, bucketId, startOf(range), options)
+    const tables = inputs.length === 0 ? undefined : new MergingIterator(mergeOfAll(inputs, isReverse))
     // `isCut`: a block was left out because the disk is slow. The caller must fetch it first.
     if (reads?.isCut === true) return undefined
     const limit = Math.min(range.residentLimit ?? range.limit, residentMax)
@@ -260,11 +260,4 @@ class ResidentCollector {
 
 function listedRecordAt(arena: Arena, address: number): ListedRecord {
   return { u8: arena.u8Of(address), i32: arena.i32Of(address), at: offsetInSlab(address) }
-}
-
-const never = (): boolean => false
-
-/** Returns the options of a merge that drops nothing. */
-function mergeOptions(inputs: readonly MergeInput[], isReverse: boolean): MergingIteratorOptions {
-  return { inputs, isReverse, nowMs: 0, graceMs: 0, dropsTombstones: false, isRetiredBucket: never }
 }

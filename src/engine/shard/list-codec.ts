@@ -34,6 +34,7 @@ const ListFlag = {
   sole: 16,
   tallies: 32,
   withoutReserved: 64,
+  chunk: 128,
 } as const
 const pageHeadBytes = 12
 const writer = new ByteWriter()
@@ -68,6 +69,11 @@ export type ReplicaListRequest = KeySelection & {
    * reserved keys. Only in ascending order, and from other nodes only with `firstVersionWith.tallies`.
    */
   readonly tallies?: 'all' | 'withoutReserved' | undefined
+  /**
+   * Asks for a chunk of a transfer (engine/storage/tables/chunk.ts): all records with their values, and a
+   * checksum. The limit of keys applies only to those in memory.
+   */
+  readonly isChunk?: boolean | undefined
 }
 
 /** Whether the outlines of records are enough for a request. It then needs neither values nor their sizes. */
@@ -85,7 +91,7 @@ export type ShardPage = {
   readonly end: Uint8Array | undefined
   /** Dead keys that the search passed. If there are none, a key that the page lacks has no record. */
   readonly skipped?: number | undefined
-  /** The CRC-32 of `entries`, if another node sends them for a transfer. */
+  /** The CRC-32 of `entries`, if they are a chunk of a transfer. */
   readonly checksum?: number | undefined
 }
 
@@ -95,6 +101,7 @@ export function encodeList(request: ReplicaListRequest): RequestFrame {
   writer.clear(Number.POSITIVE_INFINITY)
   writer.u8(
     (withValues ? ListFlag.withValues : 0) |
+      (request.isChunk === true ? ListFlag.chunk : 0) |
       (isValueless === true ? ListFlag.valueless : 0) |
       (sole === undefined ? 0 : ListFlag.sole) |
       (request.tallies === undefined ? 0 : ListFlag.tallies) |
@@ -142,6 +149,7 @@ export function decodeList(frame: RequestFrame): ReplicaListRequest | undefined 
     liveAtMs,
     sole,
   }
+  if ((flags & ListFlag.chunk) !== 0) return { ...request, isChunk: true }
   if ((flags & ListFlag.tallies) === 0) return request
   return { ...request, tallies: (flags & ListFlag.withoutReserved) === 0 ? 'all' : 'withoutReserved' }
 }
@@ -163,10 +171,18 @@ function keyIn(reader: ByteReader): Uint8Array | undefined {
 }
 
 /**
- * Whether another node may send this request. It must not set `sole`, which is only for a node's
+ * Whether another node may send this request. It must not set `sole` or `isChunk`, which are only for a node's
  * requests to its own shards.
  */
-export function isWithinLimits({ partitions, after, bounds, limit, bytesMax, sole }: ReplicaListRequest): boolean {
+export function isWithinLimits({
+  partitions,
+  after,
+  bounds,
+  limit,
+  bytesMax,
+  sole,
+  isChunk,
+}: ReplicaListRequest): boolean {
   return (
     partitions.every((each, at) => each < Limits.partitions && (at === 0 || each > partitions[at - 1]!)) &&
     (after?.length ?? 0) <= Limits.keyBytesMax &&
@@ -175,7 +191,8 @@ export function isWithinLimits({ partitions, after, bounds, limit, bytesMax, sol
     limit >= 1 &&
     limit <= Limits.listLimitMax &&
     bytesMax <= Limits.listResponseBytesMax &&
-    sole === undefined
+    sole === undefined &&
+    isChunk !== true
   )
 }
 

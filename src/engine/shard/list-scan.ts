@@ -183,7 +183,7 @@ export class ListScan {
   }
 
   #mayBeInTables(partition: number): boolean {
-    return this.#sources.store.tables.reads.mayHaveKeys(partition, this.#probe)
+    return !this.#wanted.isChunk && this.#sources.store.tables.reads.mayHaveKeys(partition, this.#probe)
   }
 
   /**
@@ -382,6 +382,7 @@ function newSearch(wanted: ScanCommand, after: Uint8Array | undefined): ReusedSe
     withDead: liveAtMs === undefined,
     isMerged,
     outlines: needsOnlyOutlines(wanted),
+    skipsTables: wanted.isChunk === true,
     limit,
     residentLimit: limit,
     visitsMax,

@@ -7,6 +7,9 @@
  * (sorted-keys-cache.ts) and for table blocks from a slow disk
  * (engine/storage/tables/reads/page-reads.ts).
  *
+ * For a chunk of a transfer, the shard lists only its memory. A job adds the keys of the tables
+ * (engine/storage/tables/chunk.ts).
+ *
  * This file queues the lists, makes them wait and responds. list-scan.ts does the work of one
  * iteration, and explains key orders and dead keys.
  */
@@ -16,18 +19,17 @@ import { SunwiseError } from '../../base/errors.ts'
 import { RequestFrame } from '../frames/request-frame.ts'
 import { ResponseFrame, responseFrameBytes } from '../frames/response-frame.ts'
 import { writeEntry } from '../storage/page-entries.ts'
-import { encodeSet } from '../storage/portable-record.ts'
-import { decodeRecord, flagsAt, keyBytesAt, keyStartAt, RecordFlag } from '../storage/record.ts'
-import { RecordCursor } from '../storage/record-cursor.ts'
-import { decodeOutline, outlineValueBytes } from '../storage/record-outline.ts'
+import { flagsAt, keyBytesAt, keyStartAt, RecordFlag } from '../storage/record.ts'
+import { writeRecordEntry } from '../storage/record-entries.ts'
 import type { ShardStore } from '../storage/store.ts'
 import { RangeProbe } from '../storage/tables/format/range-filter.ts'
+import type { ChunkPlan } from '../storage/tables/reads/chunk-reads.ts'
 import { type FetchedPage, releasePage } from '../storage/tables/reads/page-reads.ts'
 import { DeadRanges } from './dead-ranges.ts'
 import { KeyLister } from './key-lister.ts'
 import type { ListedRecord } from './key-page.ts'
 import { rangeOf, startOf } from './key-range.ts'
-import { decodeList, needsOnlyOutlines, pageBytes, writePage } from './list-codec.ts'
+import { decodeList, needsOnlyOutlines, pageBytes, type ShardPage, writePage } from './list-codec.ts'
 import { ListScan, type ListStop, type ScanCommand, type ScanSources, visitsMax } from './list-scan.ts'
 import { capacityOf } from './list-selection.ts'
 import { ListTallies } from './list-tallies.ts'
@@ -79,12 +81,6 @@ const nothingFound: Found = { partitions: 0, entries: [], visits: 0 }
 const frame = new RequestFrame()
 const response = new ResponseFrame()
 
-// Single-version records up to this size are converted without decoding them. For larger ones the
-// copy takes most of the time anyway.
-const cursor = new RecordCursor()
-const portable = new Uint8Array(16 * 1024)
-const portableWords = new Int32Array(portable.buffer)
-
 export class Lists {
   readonly #options: ListsOptions
   readonly #orders: SortedKeysCache
@@ -94,6 +90,8 @@ export class Lists {
   readonly #queue: ListCommand[] = []
   /** Lists that wait to fetch blocks. */
   readonly #toFetch: ListCommand[] = []
+  /** Chunks that wait until the job of another one has ended. */
+  readonly #toRead: ListCommand[] = []
   /** Number of running fetches. */
   #fetches = 0
   /** Number of lists that have no response yet. */
@@ -133,6 +131,7 @@ export class Lists {
       withValues: request.withValues,
       isValueless: request.isValueless,
       liveAtMs: request.liveAtMs,
+      isChunk: request.isChunk,
       tallies: request.tallies && new ListTallies(request, this.#options.store.actors),
       thread,
       requestId: frame.id,
@@ -162,6 +161,7 @@ export class Lists {
 
   /** Handles a list or makes it wait. Returns the number of records checked. */
   #serve(wanted: ListCommand): number {
+    if (wanted.isChunk) return this.#serveChunk(wanted)
     const scan = new ListScan(this.#sources, wanted, this.#options.monotonicMs())
     const result = scan.run()
     if (result === 'needsOrder') this.#waitForOrder(wanted)
@@ -171,6 +171,42 @@ export class Lists {
       if (result === 'needsBlocks') this.#waitForBlocks(wanted)
       else if (result instanceof SunwiseError) this.#fail(wanted, scan, result)
       else this.#respondOrContinue(wanted, scan, result)
+    }
+    return scan.visits
+  }
+
+  #serveChunk(wanted: ListCommand): number {
+    const { chunks } = this.#options.store.tables
+    if (chunks.isBusy) {
+      this.#toRead.push(wanted)
+      return 0
+    }
+    let plan: ChunkPlan
+    try {
+      plan = chunks.plan(wanted.partitions, wanted.bucketId, rangeOf(wanted).low, wanted.bytesMax)
+    } catch (error) {
+      if (!(error instanceof SunwiseError)) throw error
+      this.#refuse(wanted, error)
+      return 0
+    }
+    const inMemory = {
+      ...wanted,
+      partitions: plan.partitions.map(({ partition }) => partition),
+      bytesMax: plan.bytesMax,
+    }
+    const scan = new ListScan(this.#sources, inMemory, this.#options.monotonicMs())
+    // The scan reads no table, so it needs no blocks and cannot fail.
+    const stop = scan.run() as ListStop | 'needsOrder'
+    if (stop === 'needsOrder') this.#waitForOrder(wanted)
+    else {
+      const { index, end } = stop
+      const entries = this.#entriesOf(scan.selection.records, wanted)
+      chunks.read(plan, { entries, covered: end === undefined ? index : index + 1, end }, (chunk) => {
+        if (chunk instanceof SunwiseError) this.#refuse(wanted, chunk)
+        else this.#respond(wanted, [chunk.entries], chunk)
+        this.#queue.push(...this.#toRead.splice(0))
+        this.#options.resumed()
+      })
     }
     return scan.visits
   }
@@ -192,8 +228,12 @@ export class Lists {
    */
   #fail(wanted: ListCommand, scan: ListScan, error: SunwiseError): void {
     if (hasFound(wanted)) return this.#respondOrContinue(wanted, scan, { index: 0, end: wanted.after, isFinal: true })
+    this.#refuse(wanted, error)
+  }
+
+  #refuse({ thread, requestId }: ListCommand, error: SunwiseError): void {
     this.#pendingCount--
-    this.#options.fail(wanted.thread, wanted.requestId, error)
+    this.#options.fail(thread, requestId, error)
   }
 
   /** Fetches table blocks from a slow disk. Each list then waits for an iteration. */
@@ -266,9 +306,8 @@ export class Lists {
     // Fetched blocks hold a little less than their size. The rest is not worth another fetch.
     const isFilled = bytes >= (7 / 8) * wanted.bytesMax
     if (isFinal || !mayContinue || isLate || isFilled || visits >= visitsAllowed) {
-      this.#pendingCount--
       const parts = tallies === undefined ? [...found.entries, entries] : [tallies.entries]
-      return this.#respondWithEntries(wanted, parts, end === undefined ? covered : covered + 1, end)
+      return this.#respond(wanted, parts, { covered: end === undefined ? covered : covered + 1, end })
     }
     this.#queue.push({
       ...wanted,
@@ -288,47 +327,34 @@ export class Lists {
   /** Encodes the records as keys with version sets. The result is valid until the next call. */
   #entriesOf(chosen: readonly ListedRecord[], wanted: ListCommand): Uint8Array {
     const { withValues, isMerged } = wanted
-    const outlines = needsOnlyOutlines(wanted)
+    const ofValues = needsOnlyOutlines(wanted) ? 'outline' : 'none'
     const needsOnlyKeys = !withValues && !isMerged
     const { actors } = this.#options.store
     const entries = this.#entries
     entries.clear(entriesBytesKept)
-    for (const { u8, i32, at } of chosen) {
-      const keyStart = keyStartAt(at)
-      const keyBytes = keyBytesAt(u8, at)
+    for (const record of chosen) {
+      const { u8, i32, at } = record
       // The caller merges nothing and wants no values, so a key with one plain version (`simple`)
       // is sent without its set.
-      if (needsOnlyKeys && (flagsAt(u8, at) & RecordFlag.simple) !== 0 && !isEmptyRecord(u8, i32, at)) {
-        writeEntry(entries, u8, keyStart, keyBytes, noBytes)
-        continue
-      }
-      const hasOneVersion = cursor.load(u8, i32, at, actors)
-      if (!withValues)
-        cursor.value.length = Math.min(cursor.value.length, outlines ? outlineValueBytes(cursor.typeCode) : 0)
-      const portableBytes = hasOneVersion ? cursor.portableBytes : Number.POSITIVE_INFINITY
-      if (portableBytes <= portable.length) {
-        cursor.storePortable(portable, portableWords, 0)
-        writeEntry(entries, u8, keyStart, keyBytes, portable, portableBytes)
-      } else {
-        const set = outlines ? decodeOutline(u8, i32, at) : decodeRecord(u8, i32, at, withValues ? 'views' : 'none')
-        writeEntry(entries, u8, keyStart, keyBytes, encodeSet(set, actors))
-      }
+      if (needsOnlyKeys && (flagsAt(u8, at) & RecordFlag.simple) !== 0 && !isEmptyRecord(u8, i32, at))
+        writeEntry(entries, u8, keyStartAt(at), keyBytesAt(u8, at), noBytes)
+      else writeRecordEntry(entries, record, actors, withValues ? 'whole' : ofValues)
     }
     return entries.written
   }
 
-  #respondWithEntries(
+  #respond(
     { thread, requestId, skipped }: ListCommand,
     parts: readonly Uint8Array[],
-    covered: number,
-    end: Uint8Array | undefined,
+    { covered, end, checksum }: Pick<ShardPage, 'covered' | 'end' | 'checksum'>,
   ): void {
+    this.#pendingCount--
     const { responses } = this.#options
     const bytes = pageBytes(parts, end)
     const target = responses.beginResponse(thread, responseFrameBytes(bytes))
     if (target === undefined) return
     response.moveTo(target.u8, target.i32, target.start).init(0, bytes).id = requestId
-    writePage(response, parts, { covered, end, skipped })
+    writePage(response, parts, { covered, end, checksum, skipped })
     responses.commitResponse(thread)
   }
 }

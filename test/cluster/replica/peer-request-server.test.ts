@@ -74,7 +74,6 @@ class Fixture {
       respond: (_node, _id, result) => this.#record(result),
       responderOf: () => ({ onResult: (result) => this.#record(result) }),
     },
-    crc32: () => assert.fail('No list is for a transfer'),
     congestion: { recordChunk: () => assert.fail('No list is for a transfer') },
     promisedTerms: this.#promisedTerms,
     leader: { submit: () => this.results.push('leader') },

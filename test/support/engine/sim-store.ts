@@ -8,6 +8,7 @@ import type { RecoveredLog } from '../../../src/engine/storage/log/log-recovery.
 import { ControlWord, createShardMemory } from '../../../src/engine/storage/shard-memory.ts'
 import type { ShardStore, ShardStoreOptions } from '../../../src/engine/storage/store.ts'
 import { checkTableFile } from '../../../src/engine/storage/tables/checks/table-check.ts'
+import { readChunk } from '../../../src/engine/storage/tables/chunk.ts'
 import { sampleTables } from '../../../src/engine/storage/tables/compaction/byte-sample.ts'
 import { type CompactionInput, compact } from '../../../src/engine/storage/tables/compaction/compaction.ts'
 import { flush } from '../../../src/engine/storage/tables/flush.ts'
@@ -33,6 +34,7 @@ const tools = { crc32, codec: zstd }
 export const tableJobs = {
   flush: (input: never, world: JobWorld) => flush(input, world, tools),
   ingest: (input: never, world: JobWorld) => ingest(input, world, tools, slotInPartition),
+  chunk: (input: never, world: JobWorld) => readChunk(input, world, tools, slotInPartition),
   compact: (input: CompactionInput, world: JobWorld) => compact(input, world, tools),
   sample: (input: never, world: JobWorld) => sampleTables(input, world, tools),
   seal: (input: never, world: JobWorld) => sealTable(input, world, tools),

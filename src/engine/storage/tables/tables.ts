@@ -33,6 +33,7 @@ import { journalBytesOf } from './format/table-journal.ts'
 import { GrowingTables } from './growing-tables.ts'
 import type { IngestInput, IngestOutput, Received } from './ingest.ts'
 import { partitionsOf } from './partition-range.ts'
+import { ChunkReads } from './reads/chunk-reads.ts'
 import type { ReadPolicy } from './reads/inline-read-policy.ts'
 import { LeafReads } from './reads/leaf-reads.ts'
 import { TableFinder } from './reads/table-finder.ts'
@@ -91,6 +92,7 @@ export class Tables extends CommittedTables {
   readonly finder: TableFinder
   readonly reads: TableReads
   readonly leafReads: LeafReads
+  readonly chunks: ChunkReads
 
   // The parts that maintain them.
   readonly deadSpace: DeadSpace
@@ -140,6 +142,7 @@ export class Tables extends CommittedTables {
       crc32,
       needsLeafIndex: (id) => this.growing.needsLeafIndex(id),
     })
+    this.chunks = new ChunkReads({ ...tables, actors, crc32, jobs: options.jobs, isClosed: () => this.#isClosed })
     this.rewrites = new TableRewrites({
       ...tables,
       partitions,
@@ -335,6 +338,7 @@ export class Tables extends CommittedTables {
   tick(monotonicMs: number, epochMs: number, removalMs: number, diskState: DiskState): void {
     this.#tickedMs = monotonicMs
     this.reclaim()
+    this.chunks.tick(monotonicMs)
     this.scrubber.tick(monotonicMs)
     this.growing.tick(monotonicMs, this.debt)
     this.deadSpace.tick(monotonicMs, removalMs, diskState.isFull)

@@ -79,6 +79,13 @@ export type MergingIteratorOptions = {
   readonly isReplacedSince?: ((partition: number, u8: Uint8Array, i32: Int32Array, at: number) => boolean) | undefined
 }
 
+const never = (): boolean => false
+
+/** Returns the options of a merge that drops nothing. */
+export function mergeOfAll(inputs: readonly MergeInput[], isReverse = false): MergingIteratorOptions {
+  return { inputs, isReverse, nowMs: 0, graceMs: 0, dropsTombstones: false, isRetiredBucket: never }
+}
+
 /** What the iterator did. */
 export type MergeCounts = {
   records: number

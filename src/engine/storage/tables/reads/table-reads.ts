@@ -236,7 +236,7 @@ export function hasBlocks(meta: Int32Array, partition: number): boolean {
 }
 
 /** Whether a table may have records that a read needs. */
-function isNeeded(meta: Int32Array, partition: number, probe: RangeProbe | undefined): boolean {
+export function isNeeded(meta: Int32Array, partition: number, probe: RangeProbe | undefined): boolean {
   // A small table has no records of most partitions.
   return hasBlocks(meta, partition) && (probe === undefined || probe.mayBeIn(meta, partition))
 }
@@ -245,7 +245,7 @@ function isNeeded(meta: Int32Array, partition: number, probe: RangeProbe | undef
  * Returns the blocks that a read from (bucketId, key) on may need, at least one. The table must
  * have records of the partition.
  */
-function blocksOfRead(
+export function blocksOfRead(
   meta: Int32Array,
   partition: number,
   bucketId: number,
