@@ -1,14 +1,16 @@
 /**
  * Decides how large the next chunk of a transfer (transfers.ts) is, and how long it waits.
  *
- * Each chunk wakes four threads, so a byte costs much less in a large one. But the requests of
+ * Each chunk wakes several threads, so a byte costs much less in a large one. But the requests of
  * clients wait behind a large chunk, and on a slow link or disk it could time out. So a chunk is
- * large only if its source was quick. A congested source (replica/congestion.ts) sends small
- * chunks, unless keys lack a copy and the repair budget has room.
+ * large only if its source was quick, and a congested source (replica/congestion.ts) must have
+ * been very quick.
  *
- * Each chunk waits for the repair budget. A chunk from a congested replica costs many times its
- * size, so transfers yield to the requests of clients, but never stop. While keys lack a copy,
- * transfers yield much less, because a further failure could lose those keys.
+ * Each chunk waits for the repair budget. After one from a congested replica, the budget also loses
+ * the time that the chunk took. So only one chunk is in flight on average, and its time shows what
+ * the cluster can spare: the source reads it with a low priority, and a busy disk or link delays it
+ * too. Transfers never stop. While keys lack a copy, they yield less, because a further failure
+ * could lose those keys.
  */
 
 import { RepairLimits } from '../../config.ts'
@@ -20,15 +22,15 @@ export type ChunkSize = { readonly keysMax: number; readonly bytesMax: number; r
 
 /** Time after which a request for a chunk fails. */
 export const chunkTimeoutMs = 5000
-/** The keys of a small chunk. A shard needs about a millisecond to return them. */
+/** The keys in memory that a small chunk may have. A shard needs about a millisecond to copy them. */
 const keysPerChunk = 512
 /**
  * A large chunk has `scale` times the size of a small one, but at most `secondsMax` of the repair rate.
- * It follows only a full chunk that took at most `afterMsMax`.
+ * It follows only a full chunk that took at most `afterMsMax`, or `congestedMsMax` during congestion.
  */
-const largeChunk = { scale: 4, secondsMax: 0.1, afterMsMax: chunkTimeoutMs / 8 }
-/** Congestion divides the rate by one of these factors. One chunk adds a pause of at most `secondsMax`. */
-const slowdown = { factor: 16, factorInRebuild: 2, secondsMax: 0.25 }
+const largeChunk = { scale: 4, secondsMax: 0.1, afterMsMax: chunkTimeoutMs / 8, congestedMsMax: 100 }
+/** The mean number of chunks in flight during congestion. One chunk adds a pause of at most `pauseMsMax`. */
+const congested = { chunks: 1, chunksInRebuild: 2, pauseMsMax: 250 }
 
 /** The record of a source that has sent no full chunk yet, or whose latest request failed. */
 const unproven = { tookMs: Number.POSITIVE_INFINITY, isCongested: false }
@@ -42,14 +44,13 @@ export class ChunkPacer {
     this.#budget = budget
   }
 
-  /** Returns the size to request next from `source`. `isCopyMissing`: some keys lack a copy. */
-  nextSize(source: string, isCopyMissing: boolean): ChunkSize {
-    const budget = this.#budget
+  /** Returns the size to request next from `source`. */
+  nextSize(source: string): ChunkSize {
     const { transferChunkBytesMax } = RepairLimits
     const { tookMs, isCongested } = this.#latest.get(source) ?? unproven
-    const affordable = Math.floor((largeChunk.secondsMax * budget.bytesPerSecond) / transferChunkBytesMax)
-    const yields = isCongested && (budget.isSpent || !isCopyMissing)
-    const scale = yields || tookMs > largeChunk.afterMsMax ? 1 : Math.max(1, Math.min(largeChunk.scale, affordable))
+    const affordable = Math.floor((largeChunk.secondsMax * this.#budget.bytesPerSecond) / transferChunkBytesMax)
+    const isSlow = tookMs > (isCongested ? largeChunk.congestedMsMax : largeChunk.afterMsMax)
+    const scale = isSlow ? 1 : Math.max(1, Math.min(largeChunk.scale, affordable))
     return { keysMax: scale * keysPerChunk, bytesMax: scale * transferChunkBytesMax, isLarge: scale > 1 }
   }
 
@@ -70,9 +71,9 @@ export class ChunkPacer {
     for (const source of this.#latest.keys()) if (!isMember(source)) this.#latest.delete(source)
   }
 
-  /** Discards tokens after a chunk from a source that is busy with clients, so that the next chunk waits. */
-  yieldToClients(chunkBytes: number, isCopyMissing: boolean): void {
-    const factor = isCopyMissing ? slowdown.factorInRebuild : slowdown.factor
-    this.#budget.forfeit(Math.min((factor - 1) * chunkBytes, slowdown.secondsMax * this.#budget.bytesPerSecond))
+  /** Makes the next chunk wait, after one from a congested source. `isCopyMissing`: some keys lack a copy. */
+  yieldToClients(tookMs: number, isCopyMissing: boolean): void {
+    const pauseMs = tookMs / (isCopyMissing ? congested.chunksInRebuild : congested.chunks)
+    this.#budget.forfeit((Math.min(pauseMs, congested.pauseMsMax) * this.#budget.bytesPerSecond) / 1000)
   }
 }

@@ -335,7 +335,7 @@ export class Transfers {
     const { replicas, clock, crc32 } = this.#options
     const { bucketId, after } = cursor
     const transfer = stream.transfers[stream.at]!
-    const { keysMax, bytesMax, isLarge } = this.#pacer.nextSize(from, this.#isCopyMissing)
+    const { keysMax, bytesMax, isLarge } = this.#pacer.nextSize(from)
     // The rest of a partition would often leave most of a large chunk empty.
     const mayShare = after === undefined || isLarge
     const transfers = [transfer, ...(mayShare ? this.#followersOf(stream, from, bucketId) : [])]
@@ -343,9 +343,17 @@ export class Transfers {
     const partitions = transfers.map(({ partition }) => partition)
     const size = { withValues: true, limit: keysMax, bytesMax }
     const request = { partitions, bucketId, prefix: noBytes, after, ...size, borrows: true }
-    const askedMs = clock.monotonicMs()
-    replicas.of(from).page(request, this.#call, (error, page) => {
-      this.#pacer.record(from, clock.monotonicMs() - askedMs, page)
+    // The time of a chunk must not include its wait for the budget, or each pause would lengthen the next.
+    let sentMs = clock.monotonicMs()
+    const { admit, charge } = this.#call.throttle!
+    const timed = (bytes: number, send: () => void): void =>
+      admit(bytes, () => {
+        sentMs = clock.monotonicMs()
+        send()
+      })
+    replicas.of(from).page(request, { ...this.#call, throttle: { admit: timed, charge } }, (error, page) => {
+      const tookMs = clock.monotonicMs() - sentMs
+      this.#pacer.record(from, tookMs, page)
       const chunks =
         page && (page.covered > 1 || isProgress(after, page.end)) ? chunksOf(page, partitions, crc32) : undefined
       if (page === undefined || chunks === undefined) {
@@ -357,7 +365,7 @@ export class Transfers {
         stream.reached.set(each, { bucketId: bucketId + 1, after: undefined })
       if (end !== undefined) stream.reached.set(transfers[covered - 1]!, { bucketId, after: copyOf(end) })
       this.#bytesInEpoch += entries.length
-      if (page.isCongested) this.#pacer.yieldToClients(entries.length, this.#isCopyMissing)
+      if (page.isCongested) this.#pacer.yieldToClients(tookMs, this.#isCopyMissing)
       // A new topology may have cancelled some of the transfers while the request was in flight.
       const isWanted = ({ partition }: PageChunk): boolean => transfers.includes(this.#transfers.get(partition)!)
       this.#addChunks(stream, bucketId, chunks.filter(isWanted))

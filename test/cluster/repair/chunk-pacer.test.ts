@@ -14,8 +14,7 @@ function setUp(bytesPerSecond = 1e9) {
   const budget = new RepairBudget(new SimClock(), bytesPerSecond)
   const pacer = new ChunkPacer(budget)
   /** Returns the size of the next chunk, as a multiple of a small one. */
-  const scaleOf = (source: string, isCopyMissing = false): number =>
-    pacer.nextSize(source, isCopyMissing).bytesMax / RepairLimits.transferChunkBytesMax
+  const scaleOf = (source: string): number => pacer.nextSize(source).bytesMax / RepairLimits.transferChunkBytesMax
   /** Returns the scale after a request to node a. */
   const scaleAfter = (tookMs: number, page: Parameters<ChunkPacer['record']>[2]): number => {
     pacer.record('a', tookMs, page)
@@ -47,7 +46,7 @@ test('ChunkPacer: each source has its own size, until it leaves the cluster', ()
   const sources = ['quick', 'slow', 'congested', 'failing', 'unasked', 'leaving']
   pacer.record('quick', quickMs, full)
   pacer.record('slow', slowMs, full)
-  pacer.record('congested', quickMs, { ...full, isCongested: true })
+  pacer.record('congested', 200, { ...full, isCongested: true })
   pacer.record('failing', quickMs, undefined)
   pacer.record('leaving', quickMs, full)
   const large = (): string[] => sources.filter((source) => scaleOf(source) > 1)
@@ -56,12 +55,19 @@ test('ChunkPacer: each source has its own size, until it leaves the cluster', ()
   assert.deepEqual(large(), ['quick'])
 })
 
-test('ChunkPacer: a congested source sends large chunks only while keys lack a copy and the budget has room', () => {
-  const { budget, pacer, scaleOf } = setUp()
-  pacer.record('a', quickMs, { ...full, isCongested: true })
-  assert.deepEqual([scaleOf('a', false), scaleOf('a', true)], [1, 4])
-  budget.forfeit(10 * budget.bytesPerSecond)
-  assert.equal(scaleOf('a', true), 1)
+test('ChunkPacer: a congested source must be quicker for a large chunk', () => {
+  const { scaleAfter } = setUp()
+  const congested = { ...full, isCongested: true }
+  assert.deepEqual([scaleAfter(200, full), scaleAfter(200, congested), scaleAfter(20, congested)], [4, 1, 4])
+})
+
+test('ChunkPacer: a chunk of a congested source delays the next by its own time, up to a limit', () => {
+  const pauseMsOf = (tookMs: number, isCopyMissing: boolean): number => {
+    const { budget, pacer } = setUp()
+    pacer.yieldToClients(tookMs, isCopyMissing)
+    return budget.yieldedMs
+  }
+  assert.deepEqual([pauseMsOf(40, false), pauseMsOf(40, true), pauseMsOf(4000, false)], [40, 20, 250])
 })
 
 test('ChunkPacer: a large chunk is at most a tenth of a second of the repair rate', () => {

@@ -60,6 +60,7 @@ class Fixture {
   readonly stored: string[] = []
   readonly budget: RepairBudget
   isCongested = false
+  roundTripMs = 0
   /** The bucket that has no keys, if any. */
   emptyBucketId: number | undefined
   hasUrgentTables = false
@@ -202,8 +203,12 @@ class Fixture {
     for (let ms = 0; ms < durationMs; ms += 50) {
       this.clock.advance(50)
       this.#calls.fail(this.#calls.ids(this.clock.monotonicMs()), () => notAnswered('a node', 'timeout', false))
+      this.budget.tick()
       this.transfers.tick(true)
-      while (this.#responses.length > 0 && left-- > 0) this.#responses.shift()!()
+      while (this.#responses.length > 0 && left-- > 0) {
+        this.clock.advance(this.roundTripMs)
+        this.#responses.shift()!()
+      }
     }
     return this
   }
@@ -375,21 +380,21 @@ test('Transfers: exchanges do not fill a new replica before its transfer, but co
   assert.ok(!transfers.takeOver(partition, { ...stateAt('cleanUp'), ...leaving }, 'n1'))
 })
 
-test('Transfers: a rebuild and a resync yield less than a join, and need fewer round trips', () => {
+test('Transfers: a rebuild and a resync yield half as much as a join', () => {
   const [join, ...urgent] = ['join', 'rebuild', 'resync'].map((kind) => {
     const fixture = new Fixture(undefined, 1e9)
     fixture.isCongested = true
+    fixture.roundTripMs = 50
     fixture.isOnResyncList = kind === 'resync'
     if (kind === 'rebuild') fixture.alive.delete('n2')
     if (kind === 'resync') fixture.transfers.fill(partition, 1)
     else fixture.transfers.adopt(topologyAt('streaming', 5))
-    const { stored, budget, requested, hasUrgentTables } = fixture.pass(2000)
+    const { stored, budget, hasUrgentTables } = fixture.pass(2000)
     assert.equal(stored.length, 2 * keys.length)
-    const slowdown = Math.ceil((budget.yieldedMs * budget.bytesPerSecond) / 1000 / budget.used.moves) + 1
-    return { slowdown, requests: requested.length, hasUrgentTables }
+    return { yieldedMs: budget.yieldedMs, hasUrgentTables }
   })
-  assert.deepEqual(join, { slowdown: 16, requests: 8, hasUrgentTables: false })
-  assert.deepEqual(urgent, Array(2).fill({ slowdown: 2, requests: 3, hasUrgentTables: true }))
+  assert.deepEqual(join, { yieldedMs: 3 * 50, hasUrgentTables: false })
+  assert.deepEqual(urgent, Array(2).fill({ yieldedMs: 3 * 25, hasUrgentTables: true }))
 })
 
 test('Transfers: a join takes large chunks from an idle source, but not over a slow link', () => {
