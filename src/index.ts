@@ -20,6 +20,7 @@ import { roundMs } from './base/duration.ts'
 import { SunwiseError } from './base/errors.ts'
 import { StoreQueues } from './client/api/back-pressure/store-queues.ts'
 import type { StoreState } from './client/api/bucket.ts'
+import { runCompaction } from './client/api/compaction.ts'
 import { checkPutBucket } from './client/api/option-checks.ts'
 import { Updates } from './client/api/read-modify-write/updates.ts'
 import type {
@@ -28,6 +29,8 @@ import type {
   BucketOptions,
   BucketProperties,
   CallOptions,
+  CompactOptions,
+  CompactResult,
   InputOf,
   Store,
 } from './client/api/store.ts'
@@ -226,6 +229,19 @@ class InProcessStore extends LocalBucket implements Store<SyncReads> {
 
   buckets(options: CallOptions = {}): Promise<readonly BucketInfo[]> {
     return this.#call(newTrace('buckets'), options, async () => this.#embedded.runtime.buckets.all().map(infoOf))
+  }
+
+  compact(options: CompactOptions = {}): Promise<CompactResult> {
+    return this.#call(newTrace('compact', options?.bucket), {}, () =>
+      runCompaction(
+        (call) => settled((done) => this.#embedded.runtime.adminCalls.send({ op: 'compaction', call }, done)),
+        options,
+      ).catch((error: unknown) => {
+        // If `close` has ended the compaction, the call fails like any other.
+        this.#state.queues.checkOpen()
+        throw error
+      }),
+    )
   }
 
   /**

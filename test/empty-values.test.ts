@@ -155,6 +155,7 @@ async function acceptedBy(client: Store): Promise<string[]> {
     bucket: (options) => client.bucket('b', options),
     putBucket: (options) => client.putBucket('b', {}, options),
     admin: (options) => client.buckets(options),
+    compact: (options) => client.compact(options),
   }
   const accepted: string[] = []
   const attempt = async (what: string, value: unknown, call: () => unknown): Promise<void> => {

@@ -323,6 +323,21 @@ export const EventTable = {
   'repair.stuck': repair.stuck,
   'repair.resumed': repair.resumed,
   'repair.finished': repair.finished,
+  'compact.started': info(
+    'an operator requested a compaction at this node',
+    (f: By & { id: string; what: string }) => `Compacting ${f.what} (id ${f.id}), by ${f.by}`,
+    forAdmins,
+  ),
+  'compact.finished': info(
+    'no member has the old values any more',
+    (f: { what: string; tookMs: number }) => `Compacted ${f.what} in ${Math.ceil(f.tookMs / 1000)} s`,
+    forAdmins,
+  ),
+  'compact.failed': warn(
+    'that compaction has failed, or was cancelled',
+    (f: { what: string; error: string }) => `Did not compact ${f.what}: ${f.error}`,
+    forAdmins,
+  ),
   'hints.started': info(
     'this node keeps writes for a member or a site',
     (f: Member) => `Keeping the writes that ${f.member} misses, to deliver them later`,

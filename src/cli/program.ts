@@ -90,6 +90,7 @@ export function buildProgram(terminal: Terminal, machinery: Machinery, done: (co
   add(cluster, ['clusterReplicas', 'clusterHealAfter'], changes)
   add(cluster, ['clusterKeep'], () => import('./node/keep-command.ts'))
   add(program, ['repair'], () => import('./cluster/repair-command.ts'))
+  add(program, ['compact'], () => import('./cluster/compact-command.ts'))
   add(program, ['version'], () => import('./version-command.ts'))
   return program
 }

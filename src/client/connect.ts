@@ -24,9 +24,20 @@ import { OptionValidator } from '../base/option-validator.ts'
 import { type Durability, Limits } from '../config.ts'
 import type { QuorumLevel, Receipt } from '../model/requests.ts'
 import { StoreBucket } from './api/bucket.ts'
+import { runCompaction } from './api/compaction.ts'
 import { bucketSegment } from './api/key-bytes.ts'
 import { checkPutBucket, isTimeout, optionsOf } from './api/option-checks.ts'
-import type { Bucket, BucketInfo, BucketOptions, BucketProperties, CallOptions, InputOf, Store } from './api/store.ts'
+import type {
+  Bucket,
+  BucketInfo,
+  BucketOptions,
+  BucketProperties,
+  CallOptions,
+  CompactOptions,
+  CompactResult,
+  InputOf,
+  Store,
+} from './api/store.ts'
 import { type CallTrace, newTrace, tracePromise } from './api/tracing.ts'
 import type { HttpCall } from './call.ts'
 import type { Credentials } from './credentials.ts'
@@ -184,6 +195,15 @@ class HttpStore extends StoreBucket implements Client {
     return tracePromise(newTrace('deleteBucket', name), async (trace) => {
       await this.#send({ method: 'DELETE', path: pathOf(name), options }, trace)
     })
+  }
+
+  compact(options: CompactOptions = {}): Promise<CompactResult> {
+    return tracePromise(newTrace('compact', options?.bucket), () =>
+      runCompaction((call) => {
+        this.#http.state.queues.checkOpen()
+        return this.#http.compaction(call)
+      }, options),
+    )
   }
 
   /** Sends a request about buckets, and returns the body of its response. */

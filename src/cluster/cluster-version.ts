@@ -50,6 +50,8 @@ export const firstVersionWith = {
   subscriberCounts: 3,
   /** Tables have format 9 (`tableFormatIn`), and a list of a merging bucket gets outlines instead of values. */
   outlines: 3,
+  /** The members run `sunwise compact` together. */
+  manualCompaction: 3,
 } as const
 
 /** What changes for clients when a version becomes active. */

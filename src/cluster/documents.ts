@@ -143,6 +143,30 @@ const plan = objectOf({
 export type CommittedJson = JsonOf<typeof committed>
 const committed = objectOf({ epoch: integer, etag: optional(etag), clusterId: optional(text), blocked })
 
+/** What a manual compaction is doing, in the order of its work. */
+export const compactionSteps = ['prepare', 'hints', 'repair', 'flush', 'tables', 'responses', 'files'] as const
+export type CompactionStep = (typeof compactionSteps)[number]
+export const compactionStates = ['running', 'succeeded', 'failed'] as const
+
+export type CompactionJson = JsonOf<typeof compaction>
+const compaction = objectOf({
+  id: text,
+  bucket: optional(text),
+  state: enumOf(compactionStates),
+  /** The step of the node that is furthest behind. */
+  step: enumOf(compactionSteps),
+  /** Every node counts all partitions, also those that it does not hold. */
+  partitions: integer,
+  partitionsTotal: integer,
+  /** The size of all logs and tables. `bytesAfter` is complete only after a success. */
+  bytesBefore: integer,
+  bytesAfter: integer,
+  /** Former members, and files that a salvage has set aside. Both may still have old values. */
+  evicted: listOf(text),
+  salvaged: listOf(text),
+  error: optional(objectOf({ code: text, message: text })),
+})
+
 export type Documents = { readonly [Name in keyof typeof documents]: JsonOf<(typeof documents)[Name]> }
 export const documents = {
   status: named('Status', statusSchema),
@@ -152,6 +176,7 @@ export const documents = {
   explanation: named('Explanation', explanation),
   changed: anyOf(committed, named('ClusterPlan', plan)),
   repair: objectOf({ epoch: integer, silent: nodeIds }),
+  compaction: named('Compaction', compaction),
   /** The cluster version before and after an upgrade. They are equal if it was the newest already. */
   upgrade: objectOf({ previous: integer, clusterVersion: integer }),
   version: objectOf({ name: text, version: text, api: text, nodeId: text }),

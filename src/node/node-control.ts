@@ -70,6 +70,10 @@ export class NodeControl {
     })
   }
 
+  get isPinned(): boolean {
+    return this.#lease.isHeld
+  }
+
   /** Aborts the current pin, because it may keep obsolete files from being removed. */
   diskIsFull(): void {
     this.#lease.diskIsFull()

@@ -14,6 +14,7 @@ import type { MetadataChange } from '../cluster/topology/topology.ts'
 import type { Requester } from '../model/requests.ts'
 import { settled } from '../os/settled.ts'
 import type { ServingInit } from '../threads/messages.ts'
+import type { CompactedCluster } from './compaction/compactions.ts'
 import type { Decision } from './metadata-registry.ts'
 import type { MemberLoad } from './monitoring/load/load-monitor.ts'
 import type { MemberMetricSources } from './monitoring/metrics/node-metrics.ts'
@@ -31,6 +32,8 @@ export type NodeRole = {
   checkUsersAllowed(): Promise<void>
   /** Activates the newest cluster version that all nodes support. */
   raiseVersion(requester: Requester | undefined): Promise<Upgrade>
+  /** Returns undefined on a single node. @throws NOT_READY if a member does not know its cluster yet */
+  compactedCluster(): CompactedCluster | undefined
   /** Starts to serve HTTP on the socket in the data directory, for commands with `--data-dir`. */
   serveApi(serving: ServingInit): Promise<void>
   /**
@@ -61,12 +64,14 @@ export function singleNodeRole({ version, time, workers, decideAlone }: SingleNo
       await settled((done) => version.activate(version.supported.newest, done))
       return { previous, clusterVersion: version.active }
     },
+    compactedCluster: () => undefined,
     serveApi: (serving) => workers.serveApi(serving),
     tickClock: () => time.tick(isAlone),
   }
 }
 
-const refuse = (): Promise<never> => Promise.reject(new SunwiseError('NOT_READY', 'The node is starting; try again'))
+const starting = (): SunwiseError => new SunwiseError('NOT_READY', 'The node is starting; try again')
+const refuse = (): Promise<never> => Promise.reject(starting())
 
 /** The role of a member while its shards recover. It must decide nothing without its cluster. */
 export const startingMemberRole: NodeRole = {
@@ -75,6 +80,9 @@ export const startingMemberRole: NodeRole = {
   decideMetadata: refuse,
   checkUsersAllowed: refuse,
   raiseVersion: refuse,
+  compactedCluster: () => {
+    throw starting()
+  },
   serveApi: refuse,
   tickClock: () => {},
 }

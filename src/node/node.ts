@@ -65,6 +65,7 @@ import {
 import { createBroadcastMemory, droppedBroadcastsOf } from '../threads/thread-broadcasts.ts'
 import { workerFailure } from '../threads/thread-errors.ts'
 import { applicationThread, type Link, threadOfShard } from '../threads/thread-links.ts'
+import { Compactions } from './compaction/compactions.ts'
 import { makeDirectory, randomWords, refuseLostCatalog } from './data-directory/data-directory.ts'
 import { acquireDirectoryLock, type DirectoryLock } from './data-directory/directory-lock.ts'
 import { listedLogFiles } from './data-directory/log-files.ts'
@@ -145,6 +146,7 @@ export class Node {
   readonly status: StatusMonitor
   readonly load: LoadMonitor
   readonly time: TimeAgreement
+  readonly compactions: Compactions
   readonly #jobs: ShardJobs
   readonly #tableCommits: TableCommits
   readonly #syncedEnds: SyncedEnds
@@ -245,6 +247,7 @@ export class Node {
       options.logger.emit('node.upgraded', { clusterVersion: record.version.active })
     })
     this.load = this.#newLoadMonitor()
+    this.compactions = this.#newCompactions()
     const status = SharedStatus.create()
     const replicas = new SharedArrayBuffer(SharedReplicaMap.bytes)
     this.#memberMemory = isMember ? { status, replicas } : undefined
@@ -297,6 +300,7 @@ export class Node {
 
   /** Stops cleanly: syncs all acknowledged writes, then records the clean stop in the catalog. */
   async close(): Promise<void> {
+    this.compactions.close()
     this.workers.beginStop()
     await this.#control.close()
     // Supervision continues. Otherwise a worker that hangs now would block the stop forever.
@@ -392,6 +396,7 @@ export class Node {
     const { requester, condition } = request
     if (request.op === 'status') return this.status.gather(request.sinceMs, requester)
     if (request.op === 'upgrade') return this.#upgrade(requester)
+    if (request.op === 'compaction') return this.compactions.call(request.call, requester)
     if (request.op === 'putBucket')
       return this.metadata.putBucket(request.name, request.properties, requester, condition)
     if (request.op === 'deleteBucket') return this.metadata.deleteBucket(request.name, requester, condition)
@@ -531,6 +536,20 @@ export class Node {
     })
   }
 
+  #newCompactions(): Compactions {
+    return new Compactions({
+      nodeId: this.identity.nodeId,
+      name: () => this.status.name,
+      files: this.#files,
+      workers: this.workers,
+      buckets: () => this.metadata.inForce.buckets,
+      cluster: () => this.#role.compactedCluster(),
+      isDiskFull: () => this.#diskMonitor.reserve.isFull,
+      isPinned: () => this.#control.isPinned,
+      logger: this.logger,
+    })
+  }
+
   #newLoadMonitor(): LoadMonitor {
     return new LoadMonitor({
       nodeId: this.identity.nodeId,
@@ -665,6 +684,7 @@ export class Node {
 
   async #terminateAll(): Promise<void> {
     clearInterval(this.#supervisor)
+    this.compactions.close()
     await Promise.all([this.workers.terminate(), this.#jobs.close(), this.#diskMonitor.close()])
     await this.#tableCommits.ended
   }

@@ -82,6 +82,8 @@ const calls = new ThreadCalls<NodeHandlers, WorkerHandlers>(post, {
   listen,
   serveApi,
   pin,
+  startCompaction,
+  pollCompaction,
   drain,
   close,
 })
@@ -96,6 +98,8 @@ let listeners: ThreadListeners | undefined
 /** Settles when the attempt to listen has ended. */
 let listening: Promise<unknown> | undefined
 const directoryApi = new DirectoryApi()
+/** How the latest manual compaction has ended. Undefined while it runs. */
+let compacted: { readonly error: SunwiseError | undefined } | undefined
 let closing: (() => void) | undefined
 /** A new actor that arrived during recovery. */
 let nextActor: ActorId | undefined
@@ -230,7 +234,7 @@ const ticker = new Ticker(() => {
   if (!isIdle || closing !== undefined) loop.schedule()
   quietTicks = shard.counts.writes === lastWrites && shard.store.maintenance.isAtRest ? quietTicks + 1 : 0
   lastWrites = shard.counts.writes
-  dueMs = isIdle ? idleIntervalMs() : tickMs
+  dueMs = isIdle && !shard.store.manualCompaction.isWorking ? idleIntervalMs() : tickMs
   return dueMs
 })
 
@@ -310,6 +314,18 @@ function pin(): Promise<PinnedShard> {
   return settled((done) => shard.store.pin.begin(done))
 }
 
+function startCompaction({ bucketId }: Parameters<WorkerHandlers['startCompaction']>[0]): void {
+  shard.store.manualCompaction.start(bucketId, (error) => {
+    compacted = { error }
+  })
+  compacted = undefined
+}
+
+async function pollCompaction(): ReturnType<WorkerHandlers['pollCompaction']> {
+  if (compacted?.error !== undefined) throw compacted.error
+  return { ...shard.store.manualCompaction.progress, isDone: compacted !== undefined }
+}
+
 async function drain(graceMs: number): Promise<void> {
   await Promise.all([listeners?.drain(graceMs), directoryApi.drain(graceMs)]).catch(fail)
 }
@@ -317,6 +333,7 @@ async function drain(graceMs: number): Promise<void> {
 function close(): Promise<LogPosition> {
   void directoryApi.drain(0)
   shard.store.pin.end()
+  shard.store.manualCompaction.cancel()
   return new Promise((resolve) => {
     closing = () => {
       closing = undefined
@@ -357,6 +374,9 @@ port.on('message', (message: ToThread) => {
       return
     case 'probeDisk':
       void diskProbe.run()
+      return
+    case 'cancelCompaction':
+      shard.store.manualCompaction.cancel()
       return
     case 'release':
       if (message.what === 'log') shard.store.pin.releaseLog()

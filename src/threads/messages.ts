@@ -12,10 +12,12 @@ import type { Compression, Durability } from '../config.ts'
 import type { PinnedShard } from '../engine/storage/file-pin.ts'
 import type { KnownBuckets } from '../engine/storage/known-buckets.ts'
 import type { LogPosition, LogSecret } from '../engine/storage/log/log-group.ts'
+import type { ShardProgress } from '../engine/storage/manual-compaction.ts'
 import type { ShardMemory } from '../engine/storage/shard-memory.ts'
 import type { CatalogTables } from '../engine/storage/tables/table-catalog.ts'
 import type { CatalogEdit } from '../env.ts'
 import type { RequestedBucketProperties } from '../model/bucket-shape.ts'
+import type { CompactionCall } from '../model/compaction.ts'
 import type { MetadataCondition, Requester, ResolvedBucket } from '../model/requests.ts'
 import type { PinnedDirectory } from '../os/disk/pinned-directory.ts'
 import type { CounterMemory } from '../server/client-counters.ts'
@@ -159,6 +161,10 @@ export type WorkerHandlers = MetadataHandlers & {
   readonly serveApi: (serving: ServingInit) => Promise<void>
   /** Pins the shard's files until the message `release`. */
   readonly pin: () => Promise<PinnedShard>
+  /** Starts the manual compaction of a bucket, or of all. */
+  readonly startCompaction: (what: { readonly bucketId: number | undefined }) => void
+  /** Rejects if that compaction has failed. */
+  readonly pollCompaction: () => Promise<ShardProgress & { readonly isDone: boolean }>
   readonly drain: (graceMs: number) => Promise<void>
   /** Resolves to the end of the log, once everything is on stable storage. */
   readonly close: () => Promise<LogPosition>
@@ -190,6 +196,7 @@ export type ToThread =
   | { readonly type: 'probeDisk' }
   /** Release pinned files: only the log, once it is copied, or everything. */
   | { readonly type: 'release'; readonly what: 'log' | 'all' }
+  | { readonly type: 'cancelCompaction' }
 
 export type AdminRequest = {
   readonly requester?: Requester | undefined
@@ -202,6 +209,7 @@ export type AdminRequest = {
   | { readonly op: 'raiseETags'; readonly backedUp: number }
   | { readonly op: 'changeUsers'; readonly change: UserChange }
   | { readonly op: 'upgrade' }
+  | { readonly op: 'compaction'; readonly call: CompactionCall }
   | { readonly op: 'metrics' }
   | { readonly op: 'load'; readonly requester: Requester }
   | { readonly op: 'slowLog'; readonly requester: Requester }

@@ -11,6 +11,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { noId } from '../../src/base/ids.ts'
 import { incarnationCodec } from '../../src/cluster/cluster-peers.ts'
+import { compactionCodec } from '../../src/cluster/compaction-messages.ts'
 import { admissionCodec } from '../../src/cluster/membership/admission.ts'
 import { memberStates } from '../../src/cluster/membership/member-state.ts'
 import { decodeMessage, encodeMessage } from '../../src/cluster/membership/messages.ts'
@@ -296,6 +297,27 @@ format('report messages', reportCodec, [
   { type: 'request', requestId: 8, request: { load: { bucketIds: [1], user: 'ada' } } },
   { type: 'response', requestId: 8, report: { ...report, load } },
   { type: 'response', requestId: 9, report: { ...report, refusedJoin } },
+])
+
+const totals = {
+  step: 'tables' as const,
+  partitions: 3,
+  bytesBefore: 2 ** 40,
+  bytesAfter: 5,
+  salvaged: ['quarantine-0'],
+}
+const error = { code: 'DISK_FULL', message: 'Cannot' }
+const compaction = { ...totals, id: a, state: 'running' as const, partitionsTotal: 1024, evicted: ['db4'] }
+const poll = { compaction, bucketId: undefined, epoch: 7, stage: 'shards', isKnown: true } as const
+
+format('compaction messages', compactionCodec, [
+  { type: 'request', requestId: 1, request: poll },
+  {
+    type: 'request',
+    requestId: 2,
+    request: { ...poll, bucketId: 9, compaction: { ...compaction, bucket: 'b', state: 'failed', error } },
+  },
+  { type: 'response', requestId: 2, part: { ...totals, isStageDone: false, left: 4, isDiskFull: true, error } },
 ])
 
 const update = { nodeId: b, state: 'suspect', incarnation: 7, from: a, address: 'a:1' } as const

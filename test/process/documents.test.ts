@@ -1,7 +1,7 @@
 /** Checks real responses against /openapi.json. smoke.test.ts does that for a cluster with a node that is down. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { ClusterJson, PlanJson } from '../../src/cluster/documents.ts'
+import type { ClusterJson, CompactionJson, PlanJson } from '../../src/cluster/documents.ts'
 import type { ClusterLoad } from '../../src/cluster/load.ts'
 import type { ClusterStatus } from '../../src/cluster/status.ts'
 import { DocumentedApi } from '../support/documented-api.ts'
@@ -31,6 +31,9 @@ test('A single node sends only the fields that its OpenAPI document declares', a
   await api.call('DELETE', '/v1/kv/carts?prefix=%7Ba')
   await api.call('POST', '/v1/cluster/upgrade')
   await api.call('GET', '/v1/cluster', undefined, 409)
+  const { id } = await api.call<CompactionJson>('POST', '/v1/compactions', { bucket: 'carts' })
+  for (const method of ['GET', 'DELETE']) await api.call(method, `/v1/compactions/${id}`)
+  await api.call('POST', '/v1/compactions', { bucket: 'missing' }, 404)
 
   const password = 'a long password'
   const add = [process.execPath, program, 'user', 'add', 'ada', '--role', 'admin', '--data-dir', directory]

@@ -18,6 +18,11 @@ export const clusterCommands = {
   repair: admin('repair', 'compare all replicas, repair differences, and wait until that is done', {
     '--no-wait': 'return at once',
   }),
+  compact: admin(
+    'compact [bucket]',
+    'remove deleted and replaced values from the files of all members, and free their space. Default: all buckets',
+    { '--cancel <id>': 'end a compaction that is running' },
+  ),
   clusterMembers: client(
     'members',
     'show the ids, addresses, weights and votes of the members, and the waiting and evicted nodes',

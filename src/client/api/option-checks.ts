@@ -16,6 +16,7 @@ import type {
   BucketProperties,
   CallOptions,
   Check,
+  CompactOptions,
   GetOptions,
   ListOptions,
   TransactionIncrementOptions,
@@ -75,6 +76,7 @@ export const optionsOf = {
     { ...elsewhere, validator: 'schema' },
   ),
   admin: new OptionValidator<CallOptions>(limits, elsewhere),
+  compact: new OptionValidator<CompactOptions>({ bucket: true, onProgress: true, signal: true }, {}),
 } as const
 
 /** Accepts `name`, which has no effect, so that a result of `buckets` can be changed and passed back. */

@@ -94,6 +94,19 @@ export interface Store<Extra = unknown> extends AvailableBucket, AsyncDisposable
   deleteBucket(name: string, options?: CallOptions): Promise<void>
 
   /**
+   * Rewrites the files of all members, and so frees the space of old values. When it resolves, no
+   * table, log or hint has a value of the bucket that was deleted or replaced before the call. It
+   * has no time limit, and needs the role `admin` for the whole store.
+   *
+   * @throws BUCKET_NOT_FOUND if the bucket does not exist
+   * @throws NOT_READY if a member is unreachable or restarts, or data is moving
+   * @throws CONFLICT if another compaction is running, the members change, or a cluster has not
+   *   been upgraded to cluster version 3
+   * @throws DISK_FULL if a node has no space for the data that stays
+   */
+  compact(options?: CompactOptions): Promise<CompactResult>
+
+  /**
    * Closes the store. Later calls reject with CLOSED. Writes that have begun end first, within their
    * time limits, so a store that does not respond delays this by at most one time limit.
    */
@@ -575,6 +588,37 @@ export type BucketOptions<Content = unknown, Input = unknown> = {
 }
 
 // The arguments and options of calls.
+
+/** The options of `compact`. */
+export type CompactOptions = {
+  /** Default: all buckets, including deleted ones. */
+  readonly bucket?: string | undefined
+  /** Is called several times a second. */
+  readonly onProgress?: ((progress: CompactProgress) => void) | undefined
+  /** Cancels the compaction, and the call then rejects with ABORTED. */
+  readonly signal?: AbortSignal | undefined
+}
+
+/** How far a compaction is. */
+export type CompactProgress = {
+  readonly id: string
+  /** What the node that is furthest behind is doing. */
+  readonly step: 'prepare' | 'hints' | 'repair' | 'flush' | 'tables' | 'responses' | 'files'
+  /** The rewritten partitions of all nodes. A node starts again after it has waited for responses. */
+  readonly partitions: number
+  readonly partitionsTotal: number
+}
+
+/** The result of `compact`. */
+export type CompactResult = {
+  /** The size of the logs and tables of all members. */
+  readonly bytesBefore: number
+  readonly bytesAfter: number
+  /** Nodes that were evicted or removed while they were down. Their disks may still have old values. */
+  readonly evicted: readonly string[]
+  /** Files that a salvage has set aside, as `NODE: PATH`. They may still have old values. */
+  readonly salvaged: readonly string[]
+}
 
 /** The options that limit how long a call runs. */
 export type CallOptions = {

@@ -159,6 +159,16 @@ export class HintStore implements HintSink {
     return oldest
   }
 
+  /** Returns a function that counts how many of the present hints with a version set are left. */
+  watchCopies(): () => number {
+    const copies = [...this.#hints.all().filter(({ setBytes }) => setBytes > 0)].reverse()
+    return () => {
+      // Hints are delivered in their order, so this visits few of them.
+      while (copies.length > 0 && this.#hints.find(copies.at(-1)!) !== copies.at(-1)) copies.pop()
+      return copies.length
+    }
+  }
+
   /**
    * Loads hints of earlier process runs without delivering any, while this node waits for its
    * rollback check (rollback-check.ts). The checks of other nodes need the counters in these hints,

@@ -60,6 +60,7 @@ export const Channel = {
   broadcast: 13,
   speed: 14,
   notifications: 15,
+  compaction: 16,
 } as const
 /** Offset of the body in a data message. */
 export const dataBodyStart = 13

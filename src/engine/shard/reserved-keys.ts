@@ -7,8 +7,9 @@
  *     FF FF 00 { number } 16 bytes      an idempotency record (model/versions/strong/responses.ts)
  */
 import { partitionOfKey } from '../../model/slots.ts'
+import { reservedKeyPrefix } from '../../model/versions/strong/key-metadata.ts'
 
-const reserved = [0xff, 0xff, 0x00]
+const reserved = reservedKeyPrefix
 const digestBytes = 16
 const intentKeys: Uint8Array[] = []
 let nextNumber = 0

@@ -9,6 +9,7 @@
 import type { CommitLog } from './log/commit-log.ts'
 import { encodeTimes } from './log/log-control.ts'
 import type { LoggedTimes } from './log/logged-times.ts'
+import type { ManualCompaction } from './manual-compaction.ts'
 import type { Arena } from './memory/arena.ts'
 import type { Ingests } from './partitions/ingests.ts'
 import type { ShardPartitions } from './partitions/shard-partitions.ts'
@@ -33,6 +34,7 @@ export type MaintainedStore = {
   readonly flusher: Flusher
   readonly recycler: Recycler
   readonly purger: Purger
+  readonly manualCompaction: ManualCompaction
   logControl(encode: () => Uint8Array): boolean
   sync(): void
 }
@@ -67,7 +69,7 @@ export class StoreMaintenance {
       partitions.dropped.isActive ||
       tables.deadSpace.isMeasuring
     const isFreeing = recycler.isBusy || !flusher.isIdle || budget.isDiskFull
-    return !isScanning && !isFreeing
+    return !isScanning && !isFreeing && !this.#store.manualCompaction.isWorking
   }
 
   /**
@@ -100,6 +102,7 @@ export class StoreMaintenance {
     partitions.dropped.tick()
     partitions.sharedDots.tick()
     store.ingests.tick(monotonicMs)
+    store.manualCompaction.tick(monotonicMs, epochMs)
     store.tables.tick(monotonicMs, epochMs, removalMs, {
       freeBytes: budget.diskBytes,
       isLowOnSpace: Atomics.load(this.#control, ControlWord.diskLow) === 1,

@@ -38,6 +38,7 @@ import { LoggedTimes } from './log/logged-times.ts'
 import { SharedSyncedEnd } from './log/synced-ends.ts'
 import { segmentHead } from './log-metadata.ts'
 import { replayLog } from './log-replay.ts'
+import { ManualCompaction } from './manual-compaction.ts'
 import { Arena, slabWordMask, wordsPerSlabBits } from './memory/arena.ts'
 import { HashIndex } from './memory/hash-index.ts'
 import { LiveRecords } from './memory/live-records.ts'
@@ -132,6 +133,7 @@ export class ShardStore {
   readonly budget: MemoryBudget
   readonly purger: Purger
   readonly maintenance: StoreMaintenance
+  readonly manualCompaction: ManualCompaction
   readonly pin: FilePin
   /** The keys and prefixes that are watched. */
   readonly topics = new TopicTable()
@@ -168,6 +170,7 @@ export class ShardStore {
     this.budget = new MemoryBudget(this)
     this.purger = new Purger(this)
     this.maintenance = new StoreMaintenance(this)
+    this.manualCompaction = new ManualCompaction(this)
     this.pin = new FilePin(this)
     this.tables = new Tables(options.tables, this)
   }
@@ -481,6 +484,18 @@ export class ShardStore {
     }
     if (log.groups !== groupsBefore) this.#onWritten()
     return true
+  }
+
+  /** Ends the active segment, if the next one is ready. */
+  beginSegment(): void {
+    this.commit()
+    if (this.log.failure !== undefined || this.log.openBytes > 0) return
+    try {
+      this.log.openSegment()
+    } catch (error) {
+      if (!(error instanceof SunwiseError)) throw error
+      this.#dropUnwritten(error)
+    }
   }
 
   /** Writes a control record into the open group. False if there is no space. */

@@ -49,6 +49,10 @@ export class PinLease {
     this.#silenceMs = silenceMs
   }
 
+  get isHeld(): boolean {
+    return this.#present !== undefined
+  }
+
   /**
    * Called when the disk has become full. Compactions free space only if the tables that they
    * replace can be removed. A pin that begins later is allowed.

@@ -25,6 +25,8 @@ function quarantineOf(generation: number): string {
   return `quarantine-${generation}`
 }
 
+export const isQuarantine = (name: string): boolean => /^quarantine-\d+$/.test(name)
+
 export type ReshardOptions = {
   readonly disk: Disk
   readonly catalog: Catalog

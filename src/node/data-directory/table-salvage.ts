@@ -23,7 +23,7 @@ import { settled } from '../../os/settled.ts'
 import { partitionsOf, tablePathOf, tablesDirectory } from './reshard.ts'
 
 /** Suffix of an abandoned table's file. The program ignores such files. */
-const asideSuffix = '.damaged'
+export const asideSuffix = '.damaged'
 
 /**
  * Removes damaged data from the catalog. No shard may be running. Rejects with the error of the

@@ -2,6 +2,7 @@
 
 import { SunwiseError } from '../../base/errors.ts'
 import { type Upgrade, upgradeCluster } from '../../cluster/cluster-upgrade.ts'
+import type { Peer } from '../../cluster/replica/peer-network.ts'
 import type { GatheredReports } from '../../cluster/reports.ts'
 import type { MetadataChange, Topology } from '../../cluster/topology/topology.ts'
 import { changeMetadata } from '../../cluster/topology/transitions.ts'
@@ -17,6 +18,7 @@ import type { Node } from '../node.ts'
 import { firstUserRefused, openPortFigure } from '../peer-security.ts'
 import type { AppliedMetadata } from './applied-metadata.ts'
 import { ClusterAdmin } from './cluster-admin.ts'
+import { MemberCompaction } from './member-compaction.ts'
 import type { MemberObserver } from './member-observer.ts'
 
 export class MemberRequests implements NodeThread {
@@ -25,6 +27,7 @@ export class MemberRequests implements NodeThread {
   readonly #metadata: AppliedMetadata
   readonly #admin: ClusterAdmin
   readonly #initCommand: string
+  #compaction: MemberCompaction | undefined
 
   constructor(
     node: Node,
@@ -100,6 +103,18 @@ export class MemberRequests implements NodeThread {
     const nowMs = this.#node.time.clock.monotonicMs()
     await new Promise((resolve) => gate.sync.waitForMembers(member.topology!.epoch, nowMs, resolve))
     return upgrade
+  }
+
+  /** @throws NOT_READY */
+  compactedCluster(): MemberCompaction {
+    if (this.#gate === undefined) throw this.#notReady()
+    this.#compaction ??= new MemberCompaction(this.#node, this.#lifecycle.member!, this.#metadata)
+    return this.#compaction
+  }
+
+  /** Handles another member's message about a compaction. Returns false if it is unreadable. */
+  receiveCompaction(from: Peer, message: Uint8Array): boolean {
+    return this.#gate === undefined || this.compactedCluster().receive(from, message)
   }
 
   /** Rejects if the cluster has no users, and one of the nodes that respond has an open peer port. */

@@ -22,6 +22,7 @@ export function memberRole({ lifecycle, observer, requests, listeners, peers }: 
     decideMetadata: (change) => requests.decideMetadata(change),
     checkUsersAllowed: () => requests.checkUsersAllowed(),
     raiseVersion: (requester) => requests.raiseVersion(requester),
+    compactedCluster: () => requests.compactedCluster(),
     serveApi: (serving) => listeners.serveApi(serving),
     // The `ClusterMember` maintains the clock in its own ticks, together with the other members.
     tickClock: () => {},

@@ -119,6 +119,7 @@ export class Harness {
       health: { liveProblems: () => this.live, readyProblems: () => this.ready, readyWarnings: () => this.warnings },
       clusterVersion: () => 1,
       upgrade: (_, done) => done(undefined, { previous: 1, clusterVersion: 1 }),
+      compaction: (_call, _requester, done) => done(new SunwiseError('NOT_FOUND', 'No compaction'), undefined),
       status: (sinceMs, { name }, done) => done(undefined, { ...emptyStatus, atMs: sinceMs ?? 0, summary: name }),
       bucketSizes: () => this.bucketSizes,
       metrics: async () => 'metric 1\n',

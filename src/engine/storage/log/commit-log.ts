@@ -111,7 +111,7 @@ export class CommitLog {
   retiring = false
   isRemoving = false
   /** While pinned, no segment is retired. `#deferredRetirement` is the retirement that waits. */
-  #isPinned = false
+  isPinned = false
   #deferredRetirement: (() => void) | undefined
 
   #active: LiveSegment | undefined
@@ -262,7 +262,7 @@ export class CommitLog {
     assert((bytes & 3) === 0 && bytes + 4096 <= this.#options.arena.segmentBytes, 'A record must fit into a segment')
     if (this.#failure !== undefined) return 0
     if (this.#active === undefined || bytes > this.freeBytes) {
-      if (!this.#openSegment()) return 0
+      if (!this.openSegment()) return 0
       if (bytes > this.freeBytes) return 0
     }
     if (this.#groupEnd === this.#groupStart) this.#groupEnd += groupHeaderBytes
@@ -383,7 +383,7 @@ export class CommitLog {
 
   /** Opens a segment if none is active. Its head is written with the next group. */
   begin(): void {
-    if (this.#active === undefined) this.#openSegment()
+    if (this.#active === undefined) this.openSegment()
   }
 
   /** Prepares the next segment if one is needed and possible. Call once per iteration. */
@@ -447,7 +447,7 @@ export class CommitLog {
     )
     if (this.#failure !== undefined) return done(this.#failure)
     this.retiring = true
-    if (this.#isPinned) {
+    if (this.isPinned) {
       this.#deferredRetirement = () => {
         this.retiring = false
         this.retireOldest(done)
@@ -468,7 +468,7 @@ export class CommitLog {
         this.#live.shift()
         this.#options.arena.invalidateSegment(live.segment)
         // A pin that began meanwhile copies this file: do not reuse it before `release`.
-        if (this.#isPinned) this.#freedWhilePinned.push(live.segment)
+        if (this.isPinned) this.#freedWhilePinned.push(live.segment)
         else this.#free.unshift(live.segment)
         this.#allocated.add(live.segment)
         this.#retired = live
@@ -483,7 +483,26 @@ export class CommitLog {
    * harmless.
    */
   removeFreeFile(): void {
-    if (this.isRemoving || this.#isPinned || this.isLowOnSpace || this.#allocated.size <= freeFilesKept) return
+    if (!this.isLowOnSpace) this.#removeFreeFile(freeFilesKept)
+  }
+
+  /**
+   * Like `removeFreeFile`, but keeps only the last file, also on a full disk, and removes those of
+   * earlier process runs too. `segments` are all that have a file. Call it again while it returns true.
+   */
+  removeFreeFiles(segments: readonly number[]): boolean {
+    const known = [...this.#allocated]
+    const isOld = (each: number): boolean =>
+      !this.#allocated.has(each) && each !== this.#retired?.segment && this.#free.includes(each)
+    const old = segments.filter(isOld)
+    this.#allocated.clear()
+    for (const segment of [...old, ...known]) this.#allocated.add(segment)
+    this.#removeFreeFile(1)
+    return this.isRemoving || this.#allocated.size > 1
+  }
+
+  #removeFreeFile(kept: number): void {
+    if (this.isRemoving || this.isPinned || this.#allocated.size <= kept) return
     const segment = this.#allocated.values().next().value!
     const position = this.#free.indexOf(segment)
     // The segment is not in the free list while its file is being prepared as the spare.
@@ -515,11 +534,11 @@ export class CommitLog {
    * not reused until then.
    */
   pin(): void {
-    this.#isPinned = true
+    this.isPinned = true
   }
 
   release(): void {
-    this.#isPinned = false
+    this.isPinned = false
     this.#free.unshift(...this.#freedWhilePinned.splice(0))
     const retire = this.#deferredRetirement
     this.#deferredRetirement = undefined
@@ -553,7 +572,7 @@ export class CommitLog {
   }
 
   /** Closes the active segment and opens the spare. Returns false if there is no spare. */
-  #openSegment(): boolean {
+  openSegment(): boolean {
     if (this.#spare === undefined) return false
     const { arena } = this.#options
     if (this.#active !== undefined) {

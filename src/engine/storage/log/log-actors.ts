@@ -9,6 +9,12 @@ const actorsMax = 65_535
 /** Number of indices reserved for this node's actors. Each start after an unclean stop may need one. */
 const ownActorsMin = 4096
 
+/** Tells another thread whether the shard has an actor with this index. */
+export function hasActorAt(memory: SharedArrayBuffer, index: number): boolean {
+  const words = new Int32Array(memory)
+  return index < actorsMax && (Atomics.load(words, index * 2) | Atomics.load(words, index * 2 + 1)) !== 0
+}
+
 export class LogActors implements ActorTable {
   readonly #words: Int32Array
   count = 0

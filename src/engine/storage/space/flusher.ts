@@ -15,6 +15,11 @@
  *
  * A crash before the commit changes nothing. After the commit, recovery skips the segments
  * (log-replay.ts), and this machine starts with `retiring`. After an error it pauses and retries.
+ *
+ * A manual compaction forces flushes up to a segment, and the last of them is a **snapshot**: its
+ * table gets all records of the index, also those that stay in memory. Say a table has version 1 of
+ * a key, the forced segments have version 2, and a client now writes version 3. An ordinary flush
+ * would write neither 2 nor 3, and a compaction would keep version 1.
  */
 import { ExponentialBackoff } from '../../../base/backoff.ts'
 import type { SunwiseError } from '../../../base/errors.ts'
@@ -58,6 +63,8 @@ const liveShareMin = 0.5
 const chunksPerTick = 256
 /** On a full disk, a flush waits for this multiple of its size, because compactions need space too. */
 const flushSpaceFactor = 3
+/** A forced flush needs less, because the files of its segments are removed. */
+const forcedSpaceFactor = 1.25
 const retryMs = { first: 500, max: 10_000 } as const
 
 export class Flusher {
@@ -83,6 +90,11 @@ export class Flusher {
   spaceShortages = 0
   /** Error of the last flush. Undefined after a success. */
   failure: SunwiseError | undefined
+  /** Segments up to this sequence are flushed, however much memory is free. */
+  forcedThrough = 0
+  /** The last segment of the latest snapshot. */
+  snapshotThrough = 0
+  #isSnapshot = false
 
   constructor(store: FlushedStore, tables: Tables) {
     this.#store = store
@@ -128,17 +140,30 @@ export class Flusher {
     return this.#store.log.segmentsUsed + freeSegments(allowed) <= allowed
   }
 
-  /** Whether memory runs short and a flush frees it best, because most of the oldest data is live. */
+  /** Whether the active segment may end early. If memory or disk is short, the full ones must go first. */
+  get mayEndSegment(): boolean {
+    const { log, budget } = this.#store
+    return log.full.length === 0 || (log.segmentsUsed + growthReserve < budget.segmentsAllowed() && !budget.isDiskFull)
+  }
+
+  get #isForced(): boolean {
+    const { oldest } = this.#store.log
+    return oldest !== undefined && oldest.sequence <= this.forcedThrough
+  }
+
+  /** Whether a flush is forced, or memory runs short and a flush frees it best, because most of the oldest data is live. */
   get isDue(): boolean {
     const { log } = this.#store
     const allowed = this.#store.budget.segmentsAllowed()
-    if (log.segmentsUsed + freeSegments(allowed) <= allowed && this.#store.index.hasCapacity()) return false
+    const hasMemory = log.segmentsUsed + freeSegments(allowed) <= allowed && this.#store.index.hasCapacity()
+    if (hasMemory && !this.#isForced) return false
     if (log.full.length === 0) return false
     const segments = this.#oldest()
     if (segments.length === 0) {
       this.#wantSpace()
       return false
     }
+    if (this.#isForced) return true
     // Without free segments there is no space for recycling. This happens after a start with less
     // memory.
     if (!this.#store.index.hasCapacity() || log.segmentsUsed >= allowed) return true
@@ -233,7 +258,7 @@ export class Flusher {
   #fitting(segments: number[]): number[] {
     const freeBytes = this.#diskFreeBytes
     if (freeBytes === undefined) return segments
-    let leftBytes = freeBytes / flushSpaceFactor
+    let leftBytes = freeBytes / (this.#isForced ? forcedSpaceFactor : flushSpaceFactor)
     const end = segments.findIndex((segment) => {
       leftBytes -= this.#store.live.sizeOfSegment(segment)
       return leftBytes < 0
@@ -257,8 +282,9 @@ export class Flusher {
     if (this.#store.staged.isAnyIn(this.#isGone)) return
     this.#segments = segments
     this.#through = log.full[segments.length - 1]!.sequence
+    this.#isSnapshot = this.#isForced && this.#through >= this.forcedThrough
     this.#phase = 'writing'
-    tables.flush(segments, (error, prepared) => {
+    tables.flush(this.#isSnapshot ? 'all' : segments, (error, prepared) => {
       if (error !== undefined) return this.#failed(error)
       this.#prepared = prepared
       this.#syncTarget = log.writtenEnd
@@ -280,6 +306,7 @@ export class Flusher {
       this.#prepared = undefined
       if (error !== undefined) return this.#failed(error)
       this.failure = undefined
+      if (this.#isSnapshot) this.snapshotThrough = this.#through
       this.#retry.reset()
       this.#segmentsMax *= 2
       this.#sweepPartition = 0

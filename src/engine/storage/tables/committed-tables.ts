@@ -125,6 +125,11 @@ export abstract class CommittedTables {
     return this.#debt
   }
 
+  /** Whether a table that no shard names any more still has its file. */
+  get hasReplacedFiles(): boolean {
+    return this.#orphans.size > 0 || this.files.isRemoving
+  }
+
   /** Returns the stack of a partition, newest first. */
   stackOf(partition: number): readonly ManifestEntry[] {
     return this.manifest.stackOf(partition)

@@ -21,6 +21,7 @@ import type { Stable } from '../../../model/versions/stability.ts'
 import type { ActorId } from '../../../model/versions/version-set.ts'
 import { abandon } from '../files.ts'
 import { isRetired, type KnownBuckets } from '../known-buckets.ts'
+import { hasActorAt } from '../log/log-actors.ts'
 import type { ReplicatedPartitions } from '../log/partition-dot-sets.ts'
 import { Arena, slabWordMask, wordsPerSlabBits } from '../memory/arena.ts'
 import {
@@ -45,6 +46,8 @@ export type FlushInput = PartitionRange & {
   readonly memory: ShardMemory
   /** Full segments whose records are all published, failed or superseded. */
   readonly segments: readonly number[]
+  /** `segments` includes those that the shard is still writing (../space/flusher.ts). */
+  readonly isSnapshot?: boolean
   readonly path: string
   readonly directory: string
   readonly tableId: TableId
@@ -101,6 +104,8 @@ export function flush(input: FlushInput, world: JobWorld, tools: StorageTools): 
     for (let partition = input.firstPartition; partition < input.endPartition; partition++) {
       if (world.isCancelled) throw new SunwiseError('CLOSED', `Flush of "${input.path}" was cancelled`)
       const count = scanner.collect(partition)
+      if (input.isSnapshot && hasActorAt(input.memory.actors, actors.length))
+        throw new SunwiseError('OVERLOADED', 'Cannot flush: a record may name an actor that the table lacks; try again')
       throttle(0)
       for (let position = 0; position < count; position++) {
         scanner.moveTo(position)

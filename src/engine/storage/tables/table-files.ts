@@ -20,6 +20,8 @@ export class TableFiles {
   readonly #disk: Disk
   #isPinned = false
   readonly #deferredRemovals: string[] = []
+  #removing = 0
+  failedRemovals = 0
 
   constructor(options: TableFilesOptions, disk: Disk) {
     this.#options = options
@@ -43,9 +45,18 @@ export class TableFiles {
       this.#deferredRemovals.push(path)
       return
     }
+    this.#removing++
     this.#disk.remove(path, (error) => {
-      if (error !== undefined) this.#options.report(error)
+      this.#removing--
+      if (error === undefined) return
+      this.failedRemovals++
+      this.#options.report(error)
     })
+  }
+
+  /** Whether a removal is in progress, or waits for the end of a pin. */
+  get isRemoving(): boolean {
+    return this.#removing + this.#deferredRemovals.length > 0
   }
 
   /** Keeps the files of all tables until `release`. */

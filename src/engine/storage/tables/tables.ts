@@ -24,6 +24,8 @@ import type { Compaction } from './compaction/compaction-policy.ts'
 import { CompactionScheduler, type CompactionSettings, type DiskState } from './compaction/compaction-scheduler.ts'
 import { deadBytesAfter, deadBytesOfFlush } from './compaction/dead-bytes.ts'
 import { DeadSpace, type MeasuredStore } from './compaction/dead-space.ts'
+import { ManualPass } from './compaction/manual-pass.ts'
+import type { ResponseErasure } from './compaction/response-eraser.ts'
 import { sequenceOfFlush } from './compaction/run-placement.ts'
 import { type RewrittenPartitions, TableRewrites } from './compaction/table-rewrites.ts'
 import type { FlushInput, FlushOutput } from './flush.ts'
@@ -65,6 +67,8 @@ export type TabledStore = MeasuredStore &
       replicated(firstPartition?: number, endPartition?: number): ReplicatedPartitions
     }
     readonly clusterVersion: number
+    readonly arena: { readonly segments: number }
+    readonly manualCompaction: { readonly readsMemory: boolean | undefined }
     whenSynced(done: Done): void
   }
 
@@ -83,6 +87,8 @@ const bitsPerKeyYoung = 16
 const bitsPerKeyLast = 12
 /** A compaction starts a new table at about this size. */
 const tableBytesWanted = 32 * 1024 * 1024
+/** Above this compaction debt, a manual compaction gives way to the others. */
+const manualDebtMax = 0.25
 
 export class Tables extends CommittedTables {
   readonly #options: TablesOptions
@@ -100,6 +106,7 @@ export class Tables extends CommittedTables {
   readonly growing: GrowingTables
   readonly schedule: CompactionScheduler
   readonly rewrites: TableRewrites
+  #manualPass: ManualPass | undefined
 
   /** While true, no compaction starts, because it might take the entries that are being removed. */
   #isRemovingEntries = false
@@ -230,7 +237,7 @@ export class Tables extends CommittedTables {
 
   /** Starts a job that writes segments as a table. Calls `done` when the table is durable. Call `commitFlush` next. */
   flush(
-    segments: readonly number[],
+    segments: readonly number[] | 'all',
     done: (error: SunwiseError | undefined, prepared: PreparedFlush | undefined) => void,
   ): void {
     const { directory, jobs, buckets } = this.#options
@@ -238,7 +245,8 @@ export class Tables extends CommittedTables {
     const { tableId, path } = this.files.newTable()
     const input: FlushInput = {
       memory: options.memory,
-      segments,
+      segments: segments === 'all' ? [...new Array(this.#store.arena.segments).keys()] : segments,
+      isSnapshot: segments === 'all',
       path,
       directory,
       tableId,
@@ -342,7 +350,7 @@ export class Tables extends CommittedTables {
     this.scrubber.tick(monotonicMs)
     this.growing.tick(monotonicMs, this.debt)
     this.deadSpace.tick(monotonicMs, removalMs, diskState.isFull)
-    const mayCompact = this.schedule.update(monotonicMs, diskState)
+    const mayCompact = this.schedule.update(monotonicMs, diskState, this.#store.manualCompaction.readsMemory)
     if (this.health.hasSuspects || !mayCompact || this.#isRemovingEntries) return
     // Wait until the flushed records have left the index. Otherwise a compaction would find a
     // flushed record in memory and drop its copy from the table. The sweep would then remove the
@@ -359,10 +367,33 @@ export class Tables extends CommittedTables {
       else if (!this.isCommitting) this.#removeEntries(removable, rewrite)
       return
     }
-    const reservedRanges = [...this.health.damagedRanges(this.manifest), ...this.growing.busyRanges]
+    const pass = this.#manualPass
+    const reservedRanges = [
+      ...this.health.damagedRanges(this.manifest),
+      ...this.growing.busyRanges,
+      ...(pass?.reservedRanges ?? []),
+    ]
     const candidates = { manifest: this.manifest, stats: this.stats, reservedRanges, debt: this.debt }
-    const picked = this.schedule.pick(candidates, monotonicMs, removalMs, diskState)
-    if (picked !== undefined) this.#compact(picked, epochMs, removalMs)
+    const mayPick = pass === undefined || this.debt > manualDebtMax
+    const picked = mayPick ? this.schedule.pick(candidates, monotonicMs, removalMs, diskState) : undefined
+    if (picked !== undefined) return this.#compact(picked, epochMs, removalMs)
+    const slice = this.schedule.isIdle ? pass?.next(monotonicMs, diskState) : undefined
+    if (slice === undefined || !this.growing.release(slice)) return
+    pass!.began(slice)
+    this.#compact(slice, epochMs, removalMs)
+  }
+
+  /** Starts to rewrite the tables that may have a bucket, or all. Call `endManualPass` afterwards. */
+  beginManualPass(bucketId: number | undefined, erasure: ResponseErasure | undefined): ManualPass {
+    const { buckets, sliceBytesMax } = this.#options
+    const tables = { manifest: () => this.manifest, stats: this.stats, health: this.health }
+    const wantSpace = (): void => void this.schedule.spaceShortages++
+    this.#manualPass = new ManualPass({ ...tables, buckets, sliceBytesMax, wantSpace }, bucketId, erasure)
+    return this.#manualPass
+  }
+
+  endManualPass(): void {
+    this.#manualPass = undefined
   }
 
   /** Removes the entries of dropped partitions in one commit. A failure counts as one of `drop`. */
@@ -408,7 +439,8 @@ export class Tables extends CommittedTables {
   #compactionInput(compaction: Compaction, removalMs: number): CompactionInput {
     const { directory, buckets } = this.#options
     const { actors, partitions, options } = this.#store
-    const outputsMax = Math.ceil(compaction.inputBytes / tableBytesWanted) + 2
+    const tableBytes = Math.min(tableBytesWanted, compaction.tableBytes ?? tableBytesWanted)
+    const outputsMax = Math.ceil(compaction.inputBytes / tableBytes) + 2
     const outputs = Array.from({ length: outputsMax }, () => this.files.newTable())
     const isDrop = compaction.reason === 'drop'
     const isSalvage = compaction.reason === 'salvage'
@@ -439,7 +471,7 @@ export class Tables extends CommittedTables {
       actors: actors.ids(),
       outputs,
       directory,
-      tableBytesWanted,
+      tableBytesWanted: tableBytes,
       format: tableFormatIn(this.#store.clusterVersion),
       bitsPerKey: compaction.isLast ? bitsPerKeyLast : bitsPerKeyYoung,
       nowMs: removalMs,
@@ -451,12 +483,14 @@ export class Tables extends CommittedTables {
       buckets: buckets(),
       replicated: partitions.replicated(compaction.firstPartition, compaction.endPartition),
       memtable: readsMemory ? { memory: options.memory, hashSeed: options.hashSeed } : undefined,
+      erasure: compaction.reason === 'manual' ? this.#manualPass!.erasure : undefined,
       bytesWritten: this.#bytesCompacted,
     }
   }
 
   /** Replaces the inputs of a compaction with the tables that its job has written. */
-  #commitCompaction(compaction: Compaction, input: CompactionInput, { tables }: CompactionOutput): void {
+  #commitCompaction(compaction: Compaction, input: CompactionInput, output: CompactionOutput): void {
+    const { tables } = output
     const removesDamage = compaction.reason === 'drop' || compaction.reason === 'salvage'
     this.exclusively((release) => {
       const { inputs, outputSequence: sequence, outputLevel: level, isLast } = compaction
@@ -477,6 +511,7 @@ export class Tables extends CommittedTables {
         release()
         if (failure !== undefined) return this.#compactionFailed(compaction, failure)
         if (removesDamage) this.damageVersion++
+        this.#manualPass?.committed(compaction, output)
         this.#compactionCommitted(compaction, input)
       })
     })
@@ -497,6 +532,7 @@ export class Tables extends CommittedTables {
 
   #compactionFailed(compaction: Compaction, error: SunwiseError): void {
     this.schedule.failed(compaction, error, this.#tickedMs)
+    this.#manualPass?.failed(compaction, error)
     const { code } = error
     if (code === 'CLOSED') return
     // Check which input is damaged, and where, before the next compaction starts.

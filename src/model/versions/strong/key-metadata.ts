@@ -45,6 +45,9 @@ export type WriterResponses = {
 
 export type KeyMetadata = KeyMetadataHead & { readonly replyCache: readonly WriterResponses[] }
 
+/** The keys of intents and idempotency records begin with these bytes (engine/shard/reserved-keys.ts). */
+export const reservedKeyPrefix: readonly number[] = [0xff, 0xff, 0x00]
+
 export const emptyKeyMetadata: KeyMetadata = {
   etag: { term: 0, sequence: 0 },
   modifiedAtMs: 0,

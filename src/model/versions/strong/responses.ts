@@ -29,7 +29,8 @@ export function saysForgotten(response: Uint8Array): boolean {
   return failure !== undefined && 'code' in failure && failure.closedMs > 0
 }
 
-const notStored = refusal('RESPONSE_LIMIT').slice()
+/** Stands for a response that is not kept. */
+export const notStored = refusal('RESPONSE_LIMIT').slice()
 
 /**
  * Returns the response to a request that must not run, because it has run or may have. `closedMs`:

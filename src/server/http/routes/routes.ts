@@ -6,6 +6,7 @@ import { batchRoute } from './batch-route.ts'
 import { bucketRoutes } from './bucket-routes.ts'
 import { clearRoute } from './clear-route.ts'
 import { clusterRoutes } from './cluster-routes.ts'
+import { compactionRoutes } from './compaction-routes.ts'
 import { consoleRoutes } from './console-routes.ts'
 import { countRoute } from './count-route.ts'
 import { listRoute } from './list-route.ts'
@@ -49,7 +50,7 @@ const routesByTag: Readonly<Record<string, readonly Route[]>> = {
   ],
   buckets: bucketRoutes,
   users: userRoutes,
-  cluster: clusterRoutes,
+  cluster: [...clusterRoutes, ...compactionRoutes],
   node: [...nodeRoutes, getOpenApi],
   console: consoleRoutes,
 }

@@ -107,7 +107,16 @@ export type CompactionState = {
 }
 
 /** Why a compaction was picked; for metrics. */
-export type CompactionReason = 'urgent' | 'crowded' | 'dead' | 'settle' | 'rewrite' | 'salvage' | 'drop' | 'index'
+export type CompactionReason =
+  | 'urgent'
+  | 'crowded'
+  | 'dead'
+  | 'settle'
+  | 'rewrite'
+  | 'salvage'
+  | 'drop'
+  | 'index'
+  | 'manual'
 
 /**
  * One compaction. Writes the newest record of each key in `inputs` to tables within
@@ -130,6 +139,8 @@ export type Compaction = PartitionRange & {
   readonly outputSequence: number
   /** The inputs include the oldest run of every partition: tombstones that no replica needs may go. */
   readonly isLast: boolean
+  /** The size of the outputs, if they must be smaller than usual. */
+  readonly tableBytes?: number
 }
 
 /** A compaction that a partition needs: entries `newest` to `oldest` of its stack. */

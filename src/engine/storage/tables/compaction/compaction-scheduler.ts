@@ -191,9 +191,12 @@ export class CompactionScheduler {
     this.#retry.reset()
   }
 
-  /** Takes the state of the disk. Returns whether another compaction may start now. */
-  update(monotonicMs: number, { isLowOnSpace, isFull }: DiskState): boolean {
-    const readsMemory = isFull || this.#hasNoRecentFlush(monotonicMs)
+  /**
+   * Takes the state of the disk. Returns whether another compaction may start now. `mustReadMemory`
+   * overrides the usual choice of `readsMemory`.
+   */
+  update(monotonicMs: number, { isLowOnSpace, isFull }: DiskState, mustReadMemory?: boolean): boolean {
+    const readsMemory = mustReadMemory ?? (isFull || this.#hasNoRecentFlush(monotonicMs))
     if ((readsMemory && !this.readsMemory) || (isFull && !this.#isDiskFull)) this.deadSpaceChanged()
     this.readsMemory = readsMemory
     if (this.#isLowOnSpace && !isLowOnSpace) this.retrySpace()

@@ -30,6 +30,7 @@ import {
   type MergingIteratorOptions,
 } from '../reads/merging-iterator.ts'
 import { BucketSource } from '../reads/table-sources.ts'
+import { ResponseEraser, type ResponseErasure } from './response-eraser.ts'
 import { SalvageReader } from './salvage-reader.ts'
 
 export type CompactionInput = {
@@ -81,6 +82,8 @@ export type CompactionInput = {
    * does not look into memory.
    */
   readonly memtable?: { readonly memory: ShardMemory; readonly hashSeed: HashSeed } | undefined
+  /** The stored responses that a manual compaction removes. */
+  readonly erasure?: ResponseErasure | undefined
   /** Increased while the job runs, because a large partition takes minutes. */
   readonly bytesWritten?: SharedCounter
 }
@@ -89,6 +92,8 @@ export type CompactionOutput = {
   /** Durable tables in partition order. Each has the name at the same index of `outputs`. */
   readonly tables: readonly WrittenTable[]
   readonly counts: MergeCounts
+  /** See `ResponseEraser`. */
+  readonly keptUntilMs?: number
 }
 
 const portionBytes = 256 * 1024
@@ -129,8 +134,10 @@ export function compact(input: CompactionInput, world: JobWorld, tools: StorageT
         },
       }
     })
+    const eraser = input.erasure && new ResponseEraser(input.erasure)
     const iterator = new MergingIterator({
       inputs,
+      edit: eraser?.erase,
       nowMs: input.nowMs,
       graceMs: input.graceMs,
       dropsTombstones: input.dropsTombstones,
@@ -177,7 +184,7 @@ export function compact(input: CompactionInput, world: JobWorld, tools: StorageT
     }
     if (writer !== undefined) finish()
     disk.syncDirectoryNow(input.directory)
-    return { tables: outputs, counts: iterator.counts }
+    return { tables: outputs, counts: iterator.counts, ...(eraser && { keptUntilMs: eraser.keptUntilMs }) }
   } catch (error) {
     writer?.abandon()
     if (file !== undefined) abandon(disk, file, input.outputs[outputs.length]!.path)

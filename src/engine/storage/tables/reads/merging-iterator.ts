@@ -72,6 +72,8 @@ export type MergingIteratorOptions = {
    * none.
    */
   readonly replicated?: ReplicatedPartitions | undefined
+  /** Returns other versions for the newest record of a key, or undefined to keep it. */
+  readonly edit?: ((u8: Uint8Array, i32: Int32Array, at: number) => VersionSet | undefined) | undefined
   /**
    * Whether memory has a record of the same key that is newer than all inputs. It must stay
    * in memory until readers see the compaction's output.
@@ -193,6 +195,11 @@ export class MergingIterator {
     if (isReplacedSince?.(this.partition, u8, i32, at)) {
       this.counts.hidden++
       return false
+    }
+    const edited = this.#options.edit?.(u8, i32, at)
+    if (edited !== undefined) {
+      this.#show(edited)
+      ;({ u8, i32, at } = this)
     }
     const stable = replicated?.get(this.partition)
     if (dedupIdCountAt(u8, at) > 0) {

@@ -1,0 +1,14 @@
+/** The requests about a manual compaction (`sunwise compact`), which a single node serves too. */
+import { type ErrorCode, ErrorTable, SunwiseError } from '../base/errors.ts'
+
+export type CompactionCall =
+  | { readonly verb: 'start'; readonly bucket: string | undefined }
+  | { readonly verb: 'get' | 'cancel'; readonly id: string }
+
+export type CompactionFailure = { readonly code: string; readonly message: string }
+
+/** Returns the error of a compaction that has failed. It has changed no key. */
+export function compactionError({ code, message }: CompactionFailure): SunwiseError {
+  const known = Object.hasOwn(ErrorTable, code) ? (code as ErrorCode) : 'INTERNAL'
+  return new SunwiseError(known, message, { outcome: 'none' })
+}
