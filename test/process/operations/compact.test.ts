@@ -152,6 +152,21 @@ test('Compact fails when partitions move, and then clears them and the hints (ni
   assert.deepEqual(secrets(), [[], [], []])
 })
 
+test('Compact names an evicted node (nightly)', async (t) => {
+  await using held = new AsyncDisposableStack()
+  const root = temporaryDirectory(t)
+  const founder = (name: string) => ({ directory: join(root, name), flags: ['--name', name, '--shards', '1'] })
+  const [db1, , , db4] = await foundCluster(held, [founder('db1'), founder('db2'), founder('db3'), founder('db4')])
+  const run = async (line: string) => (await succeed(`${line} --endpoint ${db1.ready.http} --timeout 60s`)).output
+  await run('status --wait 60s')
+  await run('cluster heal-after 10s')
+  await db4.kill()
+  await until('db4 is evicted', async () => {
+    return JSON.parse((await db1.request('GET', '/v1/cluster')).body.toString()).members.length === 3
+  })
+  assert.match(await run('compact'), /\nnot compacted: db4 is no longer a member/)
+})
+
 test('Any member shows and cancels a compaction, which excludes others and fails at a restart (slow)', async (t) => {
   await using held = new AsyncDisposableStack()
   const { nodes, client, run, restart, untilUp } = await threeNodes(t, held)
