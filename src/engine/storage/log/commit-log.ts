@@ -39,6 +39,8 @@ import {
 export type LogState = {
   /** Live segments, oldest first. Torn groups may follow the `bytes` of each. */
   readonly segments: readonly LogSegment[]
+  /** The segments whose files were read into the arena, also those that are not live. */
+  readonly loaded: readonly number[]
   /** Sequence and length of the last segment. Both are 0 for a new log. */
   readonly endSequence: number
   readonly endBytes: number
@@ -92,6 +94,8 @@ export class CommitLog {
   readonly #live: LiveSegment[]
   /** Free segments, taken from the front. Segments used before come first, so that unused memory stays untouched. */
   readonly #free: number[] = []
+  /** The segments whose memory has ever been used. */
+  readonly #touched: Set<number>
   readonly #freedWhilePinned: number[] = []
   /**
    * The last segment that was retired. Until a later segment is synced, only its markers prove that
@@ -145,7 +149,9 @@ export class CommitLog {
     this.#options = options
     this.#live = options.segments.map(({ segment, sequence, bytes }) => ({ segment, sequence, bytes, file: undefined }))
     const used = new Set(options.segments.map(({ segment }) => segment))
-    for (let segment = 0; segment < options.arena.segments; segment++) if (!used.has(segment)) this.#free.push(segment)
+    this.#touched = new Set(options.loaded)
+    const all = Array.from({ length: options.arena.segments }, (_, segment) => segment)
+    for (const segment of new Set([...options.loaded, ...all])) if (!used.has(segment)) this.#free.push(segment)
     this.#recoveredBytes = options.segments.reduce((sum, { bytes }) => sum + bytes, 0)
     this.#retired = options.retired
     this.#sequenceMax = options.sequenceMax
@@ -164,6 +170,10 @@ export class CommitLog {
   /** Segments that hold data, the active one included. */
   get segmentsUsed(): number {
     return this.#live.length
+  }
+
+  get segmentsTouched(): number {
+    return this.#touched.size
   }
 
   get hasSpare(): boolean {
@@ -587,6 +597,7 @@ export class CommitLog {
     const sequence = ++this.#sequenceMax
     this.#active = { segment, sequence, bytes: 0, file }
     this.#live.push(this.#active)
+    this.#touched.add(segment)
     this.#groupNumber = 0
     this.#groupStart = 0
     this.#filledBytes = bytes

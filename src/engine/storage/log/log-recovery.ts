@@ -168,6 +168,7 @@ class Recovery {
     this.#sequenceMax = this.#findSequenceMax()
     return {
       segments: this.#kept.map(({ segment, sequence, logBytes }) => ({ segment, sequence, bytes: logBytes })),
+      loaded: this.#files.map(({ segment }) => segment),
       endSequence: end.sequence,
       endBytes: end.bytes,
       sequenceMax: this.#sequenceMax,

@@ -86,8 +86,7 @@ export class MemoryBudget {
   readonly #writeThrottle = new WriteThrottle()
   /** When writers were last allowed to continue. */
   #delayedSinceMs = 0
-  /** Highest number of segments ever in use, and the time of the next cache growth. */
-  #segmentsTouched = 0
+  /** The time of the next cache growth. */
   #cachesGrowMs = 0
 
   constructor({ options, arena, index, live, recycler }: StoreParts) {
@@ -124,7 +123,7 @@ export class MemoryBudget {
     // start for the index and the table metadata.
     const bytes = Math.min(this.#budgetBytes - this.#otherBytes(), this.#budgetBytes * segmentsShareMax)
     const { segmentBytes } = this.#arena
-    const affordableBytes = this.#segmentsTouched * segmentBytes + Math.max(0, this.#untouchedBytes())
+    const affordableBytes = this.#log.segmentsTouched * segmentBytes + Math.max(0, this.#untouchedBytes())
     const allowed = Math.max(segmentsAllowedMin, Math.floor(Math.min(bytes, affordableBytes) / segmentBytes))
     return Math.min(allowed, this.#arena.segments)
   }
@@ -132,7 +131,7 @@ export class MemoryBudget {
   /** Returns the part of the budget that nothing has ever used. Negative if the shard has exceeded it. */
   #untouchedBytes(): number {
     const { view } = this.#tables
-    const recordBytes = this.#segmentsTouched * this.#arena.segmentBytes + this.#index.bytesTouched
+    const recordBytes = this.#log.segmentsTouched * this.#arena.segmentBytes + this.#index.bytesTouched
     return this.#budgetBytes - recordBytes - this.listBytes - view.metas.bytesTouched - view.cacheBytes
   }
 
@@ -280,7 +279,6 @@ export class MemoryBudget {
    * need. Tells the table metas how much of it is left.
    */
   growCaches(monotonicMs: number, trees: { plannedBytes(shards: number): number }): void {
-    this.#segmentsTouched = Math.max(this.#segmentsTouched, this.#log.segmentsUsed)
     if (monotonicMs < this.#cachesGrowMs) return
     this.#cachesGrowMs = monotonicMs + cachesGrowMs
     const { view } = this.#tables

@@ -201,8 +201,8 @@ export class Tables extends CommittedTables {
 
   /**
    * Grows the table caches by one step if they evict many entries and the step fits into
-   * `spareBytes`. Call it about twice a second. Caches never shrink, because the process would keep
-   * the memory anyway.
+   * `spareBytes`. Call it about twice a second. Caches shrink only for table metas, because the
+   * process would keep the memory anyway.
    */
   growCaches(spareBytes: number): void {
     const displaced = this.view.cacheDisplaced

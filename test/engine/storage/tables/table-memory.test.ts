@@ -160,6 +160,29 @@ test('Store: table caches leave enough space for filters and indexes to double (
   assert.ok(run.tables.view.cacheBytes > 0, 'The caches grow when memory is free')
 })
 
+test('Store: after a start, the budget counts the retired segments that recovery has read, and the log reuses them', () => {
+  const run = new MemoryRun({ segments: 16, segmentBytes: 8192 })
+  const putMany = (count: number): void => {
+    for (let index = 0; index < count; index++) assert.equal(run.put(`{one}${index}`, 'v'.repeat(1000)), undefined)
+  }
+  putMany(150)
+  run.fixture.close()
+  run.start({})
+  const { log, arena, budget, options } = run.store
+  const files = run.disk.listNow(options.directory).length
+  assert.ok(files > log.segmentsUsed)
+  run.pass(600)
+  assert.equal(log.segmentsTouched, files)
+  assert.ok(run.tables.view.metas.spareBytes <= (16 - files) * 8192 - run.tables.bytesUsed)
+  putMany(150)
+  const isTouched = (segment: number): boolean => {
+    const start = arena.startOfSegment(segment)
+    return arena.u8[arena.slabOfSegment(segment)]!.subarray(start, start + 8192).some((byte) => byte !== 0)
+  }
+  const touched = Array.from({ length: arena.segments }, (_, segment) => segment).filter(isTouched).length
+  assert.ok(touched <= log.segmentsTouched && touched <= budget.segmentsAllowed())
+})
+
 test('Store: table caches leave space for the hash trees of all partitions once one is in use', () => {
   const run = new MemoryRun({ segments: 10, segmentBytes: 8192 })
   for (let index = 0; index < 1_500; index++) assert.equal(run.put(`{one}${index}`, 'v'.repeat(60)), undefined)
