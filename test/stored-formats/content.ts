@@ -29,6 +29,9 @@ const ballast = { keys: 400, value: new Uint8Array(256 * 1024) }
 /** Each kind of value is written twice: before the ballast, and after it, where it stays in the log. */
 const places = ['table', 'log'] as const
 
+/** Their index has long separators. */
+const paths = Array.from({ length: 64 }, (_, index) => `${'folder/'.repeat(28)}{paths}/${index}`)
+
 export async function writeContent(client: Client): Promise<void> {
   const merging = await client.putBucket('merging', { conflict: 'merge' })
   const strong = client.bucket('strong')
@@ -46,12 +49,13 @@ export async function writeContent(client: Client): Promise<void> {
       [],
       ['a', 'b'].map((value) => ({ op: 'put', key: `{${place}}:${value}`, value })),
     )
-    if (place === 'table')
-      for (let index = 0; index < ballast.keys; index++) await client.put(`ballast:${index}`, ballast.value)
+    if (place === 'log') continue
+    for (const path of paths) await client.put(path, path.repeat(20))
+    for (let index = 0; index < ballast.keys; index++) await client.put(`ballast:${index}`, ballast.value)
   }
 }
 
-export async function checkContent(client: Client): Promise<void> {
+export async function checkContent(client: Client, clusterVersion: number): Promise<void> {
   const [merging, strong] = [client.bucket('merging'), client.bucket('strong')]
   for (const place of places) {
     assert.equal((await client.get(`${place}:text`))?.text(), 'text')
@@ -67,4 +71,7 @@ export async function checkContent(client: Client): Promise<void> {
     assert.equal((await strong.increment(`{${place}}:counter`, 1)).total, 6)
   }
   assert.equal((await client.get('ballast:0'))?.value.length, ballast.value.length)
+  if (clusterVersion < 3) return
+  for (const path of paths) assert.equal((await client.get(path))?.text(), path.repeat(20))
+  assert.equal(await client.count({ prefix: 'ballast:' }), ballast.keys)
 }

@@ -13,16 +13,16 @@ import { temporaryDirectory, temporaryPath } from '../support/temporary-director
 import { patient } from '../support/wait.ts'
 import { admin, checkContent, filesOf, runCommand, serverFlags } from './content.ts'
 
-async function checkServer(server: ServerProcess, redisBucket: string): Promise<void> {
+async function checkServer(server: ServerProcess, version: number): Promise<void> {
   await server.untilServing()
   const url = new URL(server.ready.http)
   Object.assign(url, { username: admin.name, password: admin.password })
   await using client = connect({ endpoints: [url.href], ...patient })
-  await checkContent(client)
+  await checkContent(client, version)
   const headers = { authorization: `Basic ${btoa(`${admin.name}:${admin.password}`)}` }
   assert.equal(
     JSON.parse(`${(await server.request('GET', '/v1/buckets', undefined, headers)).body}`).redisBucket,
-    redisBucket,
+    version === 1 ? 'strong' : 'db0',
   )
 }
 
@@ -34,23 +34,21 @@ function unpack(archive: string): string {
   return directory
 }
 
-async function checkDirectory(archive: string, redisBucket: string): Promise<void> {
+async function checkDirectory(archive: string, version: number): Promise<void> {
   const directory = unpack(archive)
   await using server = await ServerProcess.start(directory, { flags: serverFlags })
-  await checkServer(server, redisBucket)
+  await checkServer(server, version)
   assert.equal((await server.stop()).code, 0)
   runCommand(directory, ['verify'])
 }
 
-const redisBucketOf = (version: number): string => (version === 1 ? 'strong' : 'db0')
-
 for (let version = 1; version <= newest; version++) {
   test(`A node starts on the stored data directory of cluster version ${version} (slow)`, () =>
-    checkDirectory(filesOf(version).directory, redisBucketOf(version)))
+    checkDirectory(filesOf(version).directory, version))
 }
 
 test('A node starts on a directory whose topology has no list of unreplaced nodes (slow)', () =>
-  checkDirectory(join(import.meta.dirname, 'early-version-1', 'directory.tar.gz'), 'strong'))
+  checkDirectory(join(import.meta.dirname, 'early-version-1', 'directory.tar.gz'), 1))
 
 test('A topology in a form from before the first release is named as such, and not as damage (slow)', async () => {
   const directory = unpack(filesOf(1).directory)
@@ -71,6 +69,6 @@ for (let version = 1; version <= newest; version++) {
     // Users are restored only into a store that has some.
     runCommand(directory, ['user', 'add', 'operator', '--role', 'admin'], 'another password')
     runCommand(directory, ['backup', 'restore', '-'], readFileSync(filesOf(version).backup))
-    await checkServer(server, redisBucketOf(version))
+    await checkServer(server, version)
   })
 }
