@@ -69,7 +69,7 @@ function ingest(fixture: ListFixture, names: readonly string[], firstCounter: nu
 }
 
 test('A list by a delimited prefix searches only the partitions that may have a match (slow)', (t) => {
-  const fixture = new ListFixture({ seed: 1, segments: 40 })
+  const fixture = new ListFixture({ seed: 1, segments: 48 })
   const [fresh, ...names] = cartsOf(0, 8000).filter(isEarly)
   fixture.put(names, 1000)
   assert.ok(fixture.store.tables.tableCount > 0 && fixture.store.index.entries > 500)
