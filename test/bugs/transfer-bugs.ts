@@ -24,7 +24,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'closes the tables of a chunk before its job has run',
     patch: { file: 'src/engine/storage/tables/reads/chunk-reads.ts', find: 'table.reads++', replace: 'void table' },
-    test: chunks('each shows the moment of its request'),
+    test: chunks('each shows the moment of its request, although its tables are replaced meanwhile'),
   },
   {
     name: 'sends keys of tables beyond those that the shard has listed in memory',
@@ -33,7 +33,7 @@ export const bugs: readonly Bug[] = [
       find: 'index + 1 === resident.covered ? resident.end : undefined',
       replace: 'undefined',
     },
-    test: chunks('together they have the newest record of each key once'),
+    test: chunks('together they have the newest record of each key once, whatever their limits'),
   },
   {
     name: 'stores chunks without checking them',
