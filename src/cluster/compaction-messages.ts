@@ -5,11 +5,8 @@
 import * as v from 'valibot'
 import { Codec } from '../base/codec.ts'
 import { flag, hex64, type Infer, maybe, u32, uint } from '../base/shape.ts'
+import { compactionStages } from '../model/compaction.ts'
 import { compactionStates, compactionSteps } from './documents.ts'
-
-/** No member begins a stage before all have finished the one before. A single node has only the last. */
-export const compactionStages = ['prepare', 'hints', 'repair', 'shards'] as const
-export type CompactionStage = (typeof compactionStages)[number]
 
 const text = v.string()
 const step = v.picklist(compactionSteps)

@@ -12,3 +12,7 @@ export function compactionError({ code, message }: CompactionFailure): SunwiseEr
   const known = Object.hasOwn(ErrorTable, code) ? (code as ErrorCode) : 'INTERNAL'
   return new SunwiseError(known, message, { outcome: 'none' })
 }
+
+/** No member begins a stage before all have finished the one before. A single node has only the last. */
+export const compactionStages = ['prepare', 'hints', 'repair', 'shards'] as const
+export type CompactionStage = (typeof compactionStages)[number]

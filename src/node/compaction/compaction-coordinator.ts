@@ -4,10 +4,11 @@
  */
 import { setTimeout as delay } from 'node:timers/promises'
 import { sumOf } from '../../base/collections/sum.ts'
-import { type CompactionRequest, compactionStages, type PartReport } from '../../cluster/compaction-messages.ts'
+import type { CompactionRequest, PartReport } from '../../cluster/compaction-messages.ts'
 import type { CompactionJson } from '../../cluster/documents.ts'
 import { Limits } from '../../config.ts'
 import type { CompactionFailure } from '../../model/compaction.ts'
+import { compactionStages } from '../../model/compaction.ts'
 import { earliestStep } from './compaction-part.ts'
 
 /** The nodes of a compaction, as they were at its start. */
