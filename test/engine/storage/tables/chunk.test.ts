@@ -109,7 +109,8 @@ test('Chunks: each shows the moment of its request, although its tables are repl
   // More than may run at once.
   const later = Array.from({ length: 5 }, () => request(fixture, all, 1e6))
   release()
-  assert.deepEqual(rowsIn(awaited(fixture, first).response!), expected)
+  assert.ifError(awaited(fixture, first).error)
+  assert.deepEqual(rowsIn(first.response!), expected)
   for (const result of later) assert.deepEqual(rowsIn(awaited(fixture, result).response!), rowsOf(fixture))
 })
 
