@@ -1,4 +1,4 @@
-/** Checks a catalog as its device has it. LMDB itself sees only the page cache. */
+/** Checks a catalog by reading its device. LMDB itself sees only the page cache. */
 import { join } from 'node:path'
 import { SunwiseError } from '../base/errors.ts'
 import { unseal } from './catalog.ts'

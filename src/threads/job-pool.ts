@@ -1,8 +1,8 @@
 /**
  * Implements `Jobs` with piscina. Flushes have their own thread, because writers wait for them.
  * They never queue behind a compaction, which may take seconds. Ingests use the same thread,
- * because flushes wait for them. The chunks of transfers have threads of their own too. Threads start with the first job and end after a while without
- * jobs.
+ * because flushes wait for them. The chunks of transfers have threads of their own too. Threads
+ * start with the first job and end after a while without jobs.
  */
 import type { Piscina } from 'piscina'
 import { SunwiseError } from '../base/errors.ts'

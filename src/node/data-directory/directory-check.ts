@@ -1,5 +1,5 @@
 /**
- * Checks all data in a data directory, as its device has it: the catalog, every block of every
+ * Checks all data in a data directory, read from its device: the catalog, every block of every
  * table, and the logs if no node runs on it. A running node pins its tables during the check. Its
  * logs change too fast to be checked from outside.
  */
