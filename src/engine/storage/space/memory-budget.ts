@@ -59,6 +59,8 @@ const segmentsShareMax = 5 / 8
 const spareShare = 1 / 4
 const spareBytesMax = 32 * 1024 * 1024
 const spareShareMin = 1 / 32
+/** On a small budget, the caches still get this share of what is left. The hottest keys need little. */
+const cacheShareMin = 1 / 3
 const cachesGrowMs = 500
 /** Writers are slowed down above this compaction debt, or when less than `marginShare` of the segments is free. */
 const debtFree = 0.5
@@ -283,13 +285,14 @@ export class MemoryBudget {
     this.#cachesGrowMs = monotonicMs + cachesGrowMs
     const { view } = this.#tables
     const treeBytes = trees.plannedBytes(this.#options.shards)
-    const spareBytes = Math.max(
+    const leftBytes = this.#untouchedBytes() + view.cacheBytes - treeBytes
+    const wantedSpareBytes = Math.max(
       this.#budgetBytes * spareShareMin,
       Math.min(this.#budgetBytes * spareShare, spareBytesMax),
-      // If the data doubles, filters and indexes double too, and would take the caches' memory for good.
-      view.bytesUsed,
     )
-    this.#tables.growCaches(this.#untouchedBytes() - treeBytes - spareBytes)
+    // If the data doubles, filters and indexes double too, and would take the caches' memory for good.
+    const spareBytes = Math.max(view.bytesUsed, Math.min(wantedSpareBytes, (1 - cacheShareMin) * leftBytes))
+    this.#tables.growCaches(leftBytes - view.cacheBytes - spareBytes)
     view.metas.spareBytes = this.#untouchedBytes() - treeBytes
   }
 
