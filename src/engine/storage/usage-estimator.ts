@@ -25,7 +25,7 @@ type Tally = { keys: number; bytes: number; readonly live: BucketUsage }
 /** Records sampled in memory, and in the tables of each bucket. A tick ends after this much work. */
 const samplesMax = 2048
 /** The pause between two rounds grows with their work, which limits their share of the thread. */
-const pause = { msMin: 500, msPerSample: 0.5 }
+const pause = { msMin: 500, msPerSample: 2 }
 
 export class UsageEstimator {
   readonly #store: EstimatedStore

@@ -60,6 +60,7 @@ export class MemberObserver implements MemberView, MemberLoad {
   /** The members that were down since their latest report. They may have restarted with other addresses. */
   readonly #outdated = new Set<string>()
   readonly #downTimes = new DownTimes()
+  #added: { readonly topology: Topology; readonly nodes: ReadonlySet<string> } | undefined
   #nextRefreshMs = 0
   #shown: { readonly atMs: number; readonly findings: readonly DatedFinding[] } = { atMs: 0, findings: [] }
 
@@ -137,9 +138,10 @@ export class MemberObserver implements MemberView, MemberLoad {
   lastUsage(own: UsageReport): Omit<SizesInput, 'buckets'> | undefined {
     const topology = this.#options.member()?.topology
     if (topology === undefined) return undefined
+    if (this.#added?.topology !== topology) this.#added = { topology, nodes: addedNodesOf(topology) }
     const reportOf = (nodeId: string) => (nodeId === this.#options.nodeId ? own : this.#currentReportOf(nodeId))
     const nodes = topology.members.map(({ nodeId }) => ({ nodeId, report: reportOf(nodeId) }))
-    return { partitions: topology.partitions, nodes, receivers: addedNodesOf(topology) }
+    return { partitions: topology.partitions, nodes, receivers: this.#added.nodes }
   }
 
   findings(): readonly Finding[] {

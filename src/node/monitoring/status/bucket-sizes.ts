@@ -1,5 +1,6 @@
 /** Estimates the size of each bucket in the cluster, from the estimates of its nodes. */
 
+import { sumOf } from '../../../base/collections/sum.ts'
 import type { NodeReport } from '../../../cluster/reports.ts'
 import type { BucketSize } from '../../../cluster/status.ts'
 import { readSet, replicasOf } from '../../../cluster/topology/replica-sets.ts'
@@ -21,6 +22,32 @@ function isSettled(nodeId: string, { impaired, backlogs }: UsageReport, receiver
   return isWhole && !receivers.has(nodeId) && !backlogs.some(({ kind }) => kind === 'leftOver')
 }
 
+/** The number of partitions that a node may have data of, and of those whose reads it serves. */
+type Holdings = { held: number; served: number }
+
+/** The sizes are estimated twice a second, on the thread that serves requests. A topology never changes. */
+const holdings = new WeakMap<SizesInput['partitions'], ReadonlyMap<string, Holdings>>()
+
+function holdingsOf(partitions: SizesInput['partitions']): ReadonlyMap<string, Holdings> {
+  const known = holdings.get(partitions)
+  if (known !== undefined) return known
+  const byNode = new Map<string, Holdings>()
+  for (const partition of partitions) {
+    for (const nodeId of replicasOf(partition, 'stability')) {
+      if (!byNode.has(nodeId)) byNode.set(nodeId, { held: 0, served: 0 })
+      byNode.get(nodeId)!.held++
+    }
+    for (const nodeId of readSet(partition)) byNode.get(nodeId)!.served++
+  }
+  holdings.set(partitions, byNode)
+  return byNode
+}
+
+/** Returns how many times the reads that these nodes serve cover the ring. */
+function copiesOn(nodeIds: readonly string[], partitions: SizesInput['partitions']): number {
+  return sumOf(nodeIds.map((nodeId) => holdingsOf(partitions).get(nodeId)?.served ?? 0)) / partitions.length
+}
+
 /**
  * Returns the part of a node's usage that belongs to the partitions whose reads it serves. In a move,
  * a new replica has the data before it serves, and an old one afterwards. Those are extra copies.
@@ -30,10 +57,9 @@ function servedUsageOf(
   { usage, backlogs }: UsageReport,
   partitions: SizesInput['partitions'],
 ): BucketUsage[] {
-  const held = partitions.filter((partition) => replicasOf(partition, 'stability').includes(nodeId))
-  const served = held.filter((partition) => readSet(partition).includes(nodeId))
+  const { held = 0, served = 0 } = holdingsOf(partitions).get(nodeId) ?? {}
   const leftOver = backlogs.find(({ kind }) => kind === 'leftOver')?.left ?? 0
-  const share = served.length / Math.max(1, held.length + leftOver)
+  const share = served / Math.max(1, held + leftOver)
   return usage.map(({ bucketId, keys, bytes, expiring, ttlSumMs }) => ({
     bucketId,
     keys: share * keys,
@@ -47,13 +73,9 @@ function servedUsageOf(
 export function bucketSizesOf({ partitions, buckets, nodes, receivers }: SizesInput): BucketSize[] {
   const up = nodes.flatMap(({ nodeId, report }) => (report === undefined ? [] : { nodeId, ...report }))
   const settled = up.filter((node) => isSettled(node.nodeId, node, receivers))
-  const replicas = partitions.flatMap((partition) => readSet(partition))
-  const copiesOn = (some: typeof up): number => {
-    const nodeIds = new Set(some.map(({ nodeId }) => nodeId))
-    return replicas.filter((nodeId) => nodeIds.has(nodeId)).length / partitions.length
-  }
-  const counted = copiesOn(settled) >= 1 ? settled : up
-  const copies = copiesOn(counted)
+  const idsOf = (some: typeof up): string[] => some.map(({ nodeId }) => nodeId)
+  const counted = copiesOn(idsOf(settled), partitions) >= 1 ? settled : up
+  const copies = copiesOn(idsOf(counted), partitions)
   if (!(copies > 0)) return []
   const sums = sumUsage(counted.flatMap((node) => servedUsageOf(node.nodeId, node, partitions)))
   const sizes = buckets.map(({ id, name }) => {
@@ -74,7 +96,7 @@ export function bucketSizesAt(self: string, input: SizesInput): BucketSize[] {
   const hasAll =
     own?.report !== undefined &&
     isSettled(self, own.report, input.receivers) &&
-    input.partitions.every((partition) => readSet(partition).includes(self))
+    copiesOn([self], input.partitions) === 1
   return bucketSizesOf(hasAll ? { ...input, nodes: [own] } : input)
 }
 
@@ -83,7 +105,7 @@ export type BucketShare = Pick<BucketSize, 'name' | 'keys' | 'bytes'>
 /** Divides what the node `self` serves by the number of replicas, so that the sum over all nodes counts each key once. */
 export function bucketSharesOf(self: string, { partitions, buckets, nodes }: SizesInput): BucketShare[] {
   const own = nodes.find(({ nodeId }) => nodeId === self)?.report
-  const copies = partitions.reduce((sum, partition) => sum + readSet(partition).length, 0) / partitions.length
+  const copies = copiesOn([...holdingsOf(partitions).keys()], partitions)
   if (own === undefined || !(copies > 0)) return []
   const sums = sumUsage(servedUsageOf(self, own, partitions))
   return buckets.map(({ id, name }) => {

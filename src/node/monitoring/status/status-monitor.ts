@@ -296,6 +296,7 @@ export class StatusMonitor {
     const controls = this.#controls()
     const partitionsWhere = (holds: (control: Int32Array) => boolean): number[] => {
       const shards = controls.map(holds)
+      if (!shards.includes(true)) return []
       return allPartitions.filter((partition) => shards[shardOfPartition(partition, shards.length)])
     }
     return {
