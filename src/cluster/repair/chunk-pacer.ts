@@ -28,7 +28,7 @@ const keysPerChunk = 512
  * A large chunk has `scale` times the size of a small one, but at most `secondsMax` of the repair rate.
  * It follows only a full chunk that took at most `afterMsMax`, or `congestedMsMax` during congestion.
  */
-const largeChunk = { scale: 4, secondsMax: 0.1, afterMsMax: chunkTimeoutMs / 8, congestedMsMax: 100 }
+const largeChunk = { scale: 4, secondsMax: 0.1, afterMsMax: chunkTimeoutMs / 8, congestedMsMax: 250 }
 /** The mean number of chunks in flight during congestion. One chunk adds a pause of at most `pauseMsMax`. */
 const congested = { chunks: 1, chunksInRebuild: 2, pauseMsMax: 250 }
 

@@ -93,6 +93,7 @@ export class SiteLags {
     sinceMs: number = this.#options.clock.monotonicMs(),
   ): void {
     const { replicaMap, replicaPlans, tracker, replicaManager } = this.#options
+    if (siteNamesOf(replicaMap().topology).length === 1) return
     // `#sites` is of the previous topology, so it still has the site of a node that was just
     // removed.
     const own = targetOfSite(this.#sites.get(node) ?? replicaMap().siteOf(node))

@@ -300,8 +300,11 @@ export class MoveDriver {
   }
 }
 
-/** Target duration of a wave. */
-const waveTargetMs = 10_000
+/**
+ * Target duration of a wave. Each has five epochs, and makes its sources compact what has moved away.
+ * Its transfers save their progress meanwhile, so a restart does not repeat them.
+ */
+const waveTargetMs = 60_000
 /** The size changes at most by this factor from one wave to the next. */
 const changeMax = 4
 
@@ -341,7 +344,7 @@ type Wave = {
 /**
  * Chooses how many partitions move at a time. A wave takes several epochs, however little it
  * moves, and its moves count only at its end. So a small data set should move in few waves. With
- * a large one, a wave should take only a few seconds. The amount of data is not known beforehand.
+ * a large one, a wave should take only about a minute. The amount of data is not known beforehand.
  * So the first wave is small, and the duration of each one determines the size of the next. A
  * wave with little data counts as fast. If faults delayed such a wave, smaller waves would not
  * help: more waves would only run into more faults.

@@ -46,7 +46,7 @@ test('ChunkPacer: each source has its own size, until it leaves the cluster', ()
   const sources = ['quick', 'slow', 'congested', 'failing', 'unasked', 'leaving']
   pacer.record('quick', quickMs, full)
   pacer.record('slow', slowMs, full)
-  pacer.record('congested', 200, { ...full, isCongested: true })
+  pacer.record('congested', 400, { ...full, isCongested: true })
   pacer.record('failing', quickMs, undefined)
   pacer.record('leaving', quickMs, full)
   const large = (): string[] => sources.filter((source) => scaleOf(source) > 1)
@@ -58,7 +58,7 @@ test('ChunkPacer: each source has its own size, until it leaves the cluster', ()
 test('ChunkPacer: a congested source must be quicker for a large chunk', () => {
   const { scaleAfter } = setUp()
   const congested = { ...full, isCongested: true }
-  assert.deepEqual([scaleAfter(200, full), scaleAfter(200, congested), scaleAfter(20, congested)], [4, 1, 4])
+  assert.deepEqual([scaleAfter(400, full), scaleAfter(400, congested), scaleAfter(20, congested)], [4, 1, 4])
 })
 
 test('ChunkPacer: a chunk of a congested source delays the next by its own time, up to a limit', () => {

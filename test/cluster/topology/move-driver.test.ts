@@ -114,7 +114,7 @@ test('MoveDriver adapts the wave size to how long waves take (slow)', () => {
   drivers.tickToWave(2)
   const { epoch } = drivers.topology
   drivers.isThere = () => drivers.topology.epoch !== epoch
-  for (let seconds = 0; seconds < 40; seconds++) drivers.tick(1000)
+  for (let seconds = 0; seconds < 240; seconds++) drivers.tick(1000)
   drivers.isThere = () => true
   while (!isAtRest(drivers.topology)) drivers.tick()
   assert.deepEqual(drivers.waves, [64, 256, 64, 256, left - 640])
@@ -126,7 +126,7 @@ test('MoveDriver lets waves with little data grow, even if faults delay them', (
   )
   drivers.hasCopiedMuch = false
   drivers.tickToWave(1)
-  drivers.tick(40_000)
+  drivers.tick(240_000)
   drivers.tickToWave(2)
   assert.deepEqual(drivers.waves, [64, 256])
 })
