@@ -181,6 +181,33 @@ test('Manual compaction: under load no dead value stays, and a power cut then lo
   }
 })
 
+test('Manual compaction: gives way to urgent compactions, which never cross its cursor (slow)', (t) => {
+  const run = new Run(3, 16_384)
+  run.writeSome(1500)
+  const dead = run.watchDead()
+  const { tables, manualCompaction } = run.node.store
+  const { schedule } = tables
+  const begin = schedule.begin.bind(schedule)
+  let others = 0
+  t.mock.method(schedule, 'begin', (...given: Parameters<typeof begin>) => {
+    const [{ reason, firstPartition, endPartition }] = given
+    const { step, partitions: cursor } = manualCompaction.progress
+    if (step === 'tables' && reason !== 'manual') {
+      assert.ok(endPartition <= cursor || firstPartition >= cursor, `${firstPartition} < ${cursor} < ${endPartition}`)
+      others++
+    }
+    begin(...given)
+  })
+  let writes = 0
+  const load = (): void => {
+    for (let left = 160; left > 0 && writes < 6000; left--) run.write(`fresh${writes++ % 1500}`, 'fresh')
+    run.tick()
+  }
+  assert.ifError(run.compact(undefined, load))
+  assert.ok(others > 10, `${others} other compactions`)
+  assert.deepEqual(dead(), [])
+})
+
 test('Manual compaction: a power cut at any change of the disk loses nothing (slow)', () => {
   for (let change = 1, hasCrashed = true; hasCrashed; change++) {
     const run = new Run()

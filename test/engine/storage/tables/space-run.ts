@@ -93,8 +93,8 @@ export class SpaceRun {
     this.live.set(key, ttlMs === undefined ? value.length + overheadBytes : 0)
   }
 
-  delete(key: string): void {
-    this.#until(() => this.fixture.delete(toBytes(key)))
+  delete(key: string, bucket = bucketOf()): void {
+    this.#until(() => this.fixture.delete(toBytes(key), {}, bucket))
     this.live.delete(key)
   }
 

@@ -196,6 +196,7 @@ test('Store: table caches leave space for the hash trees of all partitions once 
     return run.tables.view.cacheBytes > 0
   }
   assert.deepEqual([hasCaches(30, false), hasCaches(30, true), hasCaches(50, true)], [true, false, true])
+  assert.ok(hasCaches(44, true), 'The caches get a share even of a small rest')
 })
 
 test('memoryMiBFor() returns enough memory for the indexes of the tables to grow by 20%', () => {

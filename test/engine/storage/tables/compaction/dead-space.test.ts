@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { bucketIdOf } from '../../../../../src/base/ids.ts'
 import { Limits } from '../../../../../src/config.ts'
 import { toBytes } from '../../../../support/bytes.ts'
-import { bucketOf } from '../../../../support/engine/shard-fixture.ts'
+import { bucketOf, strongBucket } from '../../../../support/engine/shard-fixture.ts'
 import { SmallDiskNode } from '../../workload/small-disk-node.ts'
 import { budgetBytes, SpaceRun } from '../space-run.ts'
 
@@ -47,8 +47,8 @@ function assertFreed(run: SpaceRun, beforeBytes: number): void {
 
 const small = toBytes('small')
 const removals = {
-  deleted: (run: SpaceRun, key: string) => run.delete(key),
-  'replaced by small ones': (run: SpaceRun, key: string) => run.put(key, undefined, bucketOf(), small),
+  deleted: (run: SpaceRun, key: string, bucket = bucketOf()) => run.delete(key, bucket),
+  'replaced by small ones': (run: SpaceRun, key: string, bucket = bucketOf()) => run.put(key, undefined, bucket, small),
 }
 const sequels = {
   'in memory': () => {},
@@ -75,6 +75,14 @@ for (const [removal, remove] of Object.entries(removals)) {
       })
     }
   }
+
+  test(`Dead space: large values of a strong bucket leave the disk when ${removal} (slow)`, () => {
+    const run = new SpaceRun()
+    load(run, (index, value) => run.put(spread(index), undefined, strongBucket, value))
+    const before = run.tableBytes
+    for (const index of larges) remove(run, spread(index), strongBucket)
+    assertFreed(run, before)
+  })
 }
 
 test('Dead space: the large values of a deleted bucket leave the disk, also among 40 other buckets (slow)', () => {
