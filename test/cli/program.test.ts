@@ -625,11 +625,12 @@ test('start reports that the node was removed from its cluster', async () => {
   }
 })
 
-test('start accepts member options only with --join or --peer, and --manual-join only with --join', async () => {
+test('start accepts member options only with --join or --peer, and those of a join only with --join', async () => {
   for (const [words, expected] of [
     [['--weight', '2'], /give --join or --peer, too/],
     [['--manual-join'], /give --join or --peer, too/],
     [['--peer', '127.0.0.1:0', '--manual-join'], /give --join, too/],
+    [['--peer', '127.0.0.1:0', '--replaces', 'db3'], /give --join, too/],
   ] as const) {
     const fake = { calls: [] as string[], release: () => {} } as Fake
     const terminal = new FakeTerminal()

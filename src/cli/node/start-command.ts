@@ -108,8 +108,11 @@ export async function startCommand(
       'BAD_CONFIG',
       '--manual-join, --replaces, --advertise, --site, --zone, --weight and --peer-cert are for members of a cluster: give --join or --peer, too',
     )
-  if (manualJoin && join.length === 0)
-    throw new SunwiseError('BAD_CONFIG', '--manual-join is for nodes that join a cluster: give --join, too')
+  if ((manualJoin || isSet(replaces)) && join.length === 0)
+    throw new SunwiseError(
+      'BAD_CONFIG',
+      '--manual-join and --replaces are for nodes that join a cluster: give --join, too',
+    )
   terminal.serveOthers()
   const logger = new EventLog(logWriter(terminal, settings.logFormat), name === '' ? undefined : name)
   const logFailure = (error: unknown): void => {
