@@ -12,14 +12,14 @@ import type { ClusterVersion } from './cluster-version.ts'
 import { healingReportShape } from './healing/healing-report.ts'
 import { loadReportShape, loadScopeShape } from './load-report.ts'
 import type { PeerCalls, SideCalls } from './replica/peer-calls.ts'
-import { taskKinds } from './status.ts'
+import { backlogKinds } from './status.ts'
 
 /** A node, or a site (./replica/replica-map.ts). */
 const target = v.pipe(v.string(), v.maxLength(RepairLimits.hintTargetBytesMax))
 
 const backlogShape = v.object({
   /** Decodes with any kind, because a later release may add one. `receive` then drops the backlog. */
-  kind: v.custom<(typeof taskKinds)[number]>((kind) => typeof kind === 'string'),
+  kind: v.custom<(typeof backlogKinds)[number]>((kind) => typeof kind === 'string'),
   /** The node or the site that the work is about. Undefined: the whole cluster. */
   target: maybe(target),
   total: uint,
@@ -201,7 +201,7 @@ export class Reports {
   #onMessage(from: string, message: Decoded<typeof reportCodec>): void {
     const { requestId } = message
     if (message.type !== 'request') {
-      const backlogs = message.report.backlogs.filter(({ kind }) => taskKinds.includes(kind))
+      const backlogs = message.report.backlogs.filter(({ kind }) => backlogKinds.includes(kind))
       return this.#calls.receive(from, requestId, { ...message.report, backlogs })
     }
     this.#serve(message.request, (report) =>

@@ -90,12 +90,13 @@ const bucketSize = objectOf({
   meanTtlMs: integer,
 })
 
-export const taskKinds = ['moves', 'repair', 'resync', 'hints', 'leftOver'] as const
+/** The tasks of which each node reports its own part. */
+export const backlogKinds = ['moves', 'repair', 'resync', 'hints', 'leftOver'] as const
 
 /** Long-running work. */
 export type Task = JsonOf<typeof task>
 const task = objectOf({
-  kind: enumOf(taskKinds),
+  kind: enumOf([...backlogKinds, 'compact']),
   /** A clause: "n4 is joining". */
   about: text,
   /** Name of the node that catches up or hands over. Undefined for work of the whole cluster. */

@@ -16,3 +16,14 @@ export function compactionError({ code, message }: CompactionFailure): SunwiseEr
 /** No member begins a stage before all have finished the one before. A single node has only the last. */
 export const compactionStages = ['prepare', 'hints', 'repair', 'shards'] as const
 export type CompactionStage = (typeof compactionStages)[number]
+
+/** What a compaction is doing in each of its steps. */
+export const compactionStepLabels = {
+  prepare: 'preparing',
+  hints: 'delivering hints',
+  repair: 'repairing',
+  flush: 'flushing logs',
+  tables: 'rewriting tables',
+  responses: 'waiting for stored responses to expire',
+  files: 'clearing old files',
+} as const

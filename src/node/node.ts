@@ -531,6 +531,7 @@ export class Node {
       metrics: this.metrics,
       refusals: () => this.load.refusals(),
       isDiskStalled: () => this.isDiskStalled,
+      compaction: (nowMs) => this.compactions.task(nowMs),
       time: this.time,
       logger: this.logger,
     })

@@ -2,20 +2,11 @@
 import { SunwiseError } from '../../base/errors.ts'
 import { runCompaction } from '../../client/api/compaction.ts'
 import type { CompactProgress } from '../../client/api/store.ts'
+import { compactionStepLabels } from '../../model/compaction.ts'
 import { type CommandContext, clientOf, onSignal } from '../command-context.ts'
 import { show } from '../document.ts'
 import { ProgressBar } from '../progress.ts'
 import { formatBytes, formatDuration } from '../quantity.ts'
-
-const labels: Readonly<Record<CompactProgress['step'], string>> = {
-  prepare: 'preparing',
-  hints: 'delivering hints',
-  repair: 'repairing',
-  flush: 'flushing logs',
-  tables: 'rewriting tables',
-  responses: 'waiting for stored responses to expire',
-  files: 'clearing old files',
-}
 
 export async function compactCommand(context: CommandContext<'compact'>, bucket: string | undefined): Promise<void> {
   if (context.options.cancel !== undefined) return await cancel(context, context.options.cancel, bucket)
@@ -25,15 +16,19 @@ export async function compactCommand(context: CommandContext<'compact'>, bucket:
   onSignal(context, (signal) => (signal === 'SIGHUP' ? context.terminal.exit(129) : interrupted.abort()))
   const startedMs = performance.now()
   let latest: CompactProgress | undefined
+  let stepBeganMs = startedMs
   const onProgress = (progress: CompactProgress): void => {
+    if (progress.step !== latest?.step) stepBeganMs = performance.now()
     latest = progress
   }
   const bar = new ProgressBar(context.terminal, () => ({
-    label: labels[latest?.step ?? 'prepare'],
+    label: compactionStepLabels[latest?.step ?? 'prepare'],
     count: latest?.partitions ?? 0,
     countTotal: latest?.partitionsTotal,
     unit: 'partitions',
     bytes: 0,
+    // Only this step counts partitions, so the others show no rate and no time left.
+    elapsedMs: latest?.step === 'tables' ? performance.now() - stepBeganMs : 0,
   }))
   const options = { bucket, onProgress, signal: interrupted.signal }
   const result = await runCompaction((call) => client.compaction(call), options).finally(() => bar.stop())

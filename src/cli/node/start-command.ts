@@ -80,6 +80,23 @@ function certificatesOf({ peerCert, peerKey, peerCa }: CommandContext['settings'
   throw new SunwiseError('BAD_CONFIG', '--peer-cert, --peer-key and --peer-ca must be used together: give all three')
 }
 
+/** Refuses the flags that this node would ignore. @throws BAD_CONFIG */
+function checkMemberFlags(settings: CommandContext['settings'], isMember: boolean, hasCertificates: boolean): void {
+  const { advertise, join, site, zone, weight, manualJoin, replaces } = settings
+  const isForJoiners = manualJoin || isSet(replaces)
+  const hasPlacement = weight !== undefined || [advertise, site, zone].some(isSet)
+  if (!isMember && (isForJoiners || hasPlacement || hasCertificates))
+    throw new SunwiseError(
+      'BAD_CONFIG',
+      '--manual-join, --replaces, --advertise, --site, --zone, --weight and --peer-cert are for members of a cluster: give --join or --peer, too',
+    )
+  if (isForJoiners && join.length === 0)
+    throw new SunwiseError(
+      'BAD_CONFIG',
+      '--manual-join and --replaces are for nodes that join a cluster: give --join, too',
+    )
+}
+
 /** Runs a server until it is stopped. Calls `hello` when the server is ready. */
 export async function startCommand(
   context: CommandContext,
@@ -100,19 +117,8 @@ export async function startCommand(
     )
   const { peer, advertise, join, name, site, zone, weight, manualJoin, replaces } = settings
   const certificates = certificatesOf(settings)
-  const hasPlacement = weight !== undefined || [advertise, site, zone, replaces].some(isSet)
-  const isForMembers = hasPlacement || manualJoin || certificates !== undefined
   const isMember = peer !== undefined || join.length > 0
-  if (!isMember && isForMembers)
-    throw new SunwiseError(
-      'BAD_CONFIG',
-      '--manual-join, --replaces, --advertise, --site, --zone, --weight and --peer-cert are for members of a cluster: give --join or --peer, too',
-    )
-  if ((manualJoin || isSet(replaces)) && join.length === 0)
-    throw new SunwiseError(
-      'BAD_CONFIG',
-      '--manual-join and --replaces are for nodes that join a cluster: give --join, too',
-    )
+  checkMemberFlags(settings, isMember, certificates !== undefined)
   terminal.serveOthers()
   const logger = new EventLog(logWriter(terminal, settings.logFormat), name === '' ? undefined : name)
   const logFailure = (error: unknown): void => {

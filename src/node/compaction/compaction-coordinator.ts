@@ -115,10 +115,11 @@ export class CompactionCoordinator {
       const { part, atMs = this.#beganMs } = this.#reports.get(nodeId) ?? {}
       const failure = (code: string, why: string): CompactionFailure => ({
         code,
-        message: `Cannot compact ${name}. ${why}`,
+        message: code === 'ABORTED' ? why : `Cannot compact ${name}. ${why}`,
       })
       if (part?.error !== undefined) return failure(part.error.code, part.error.message)
-      if (nowMs - atMs > silentMsMax) return failure('NOT_READY', 'It does not respond. Run the compaction again')
+      if (nowMs - atMs > silentMsMax)
+        return failure('NOT_READY', 'It does not respond. Run the compaction again once it is up')
       if (isStalled && part?.isDiskFull)
         return failure('DISK_FULL', 'Its disk is too full for the writes that it has missed. Free some space')
     }

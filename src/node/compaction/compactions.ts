@@ -11,8 +11,9 @@ import { randomBytes } from 'node:crypto'
 import { SunwiseError } from '../../base/errors.ts'
 import type { CompactionRequest, PartReport } from '../../cluster/compaction-messages.ts'
 import type { CompactionJson } from '../../cluster/documents.ts'
+import type { Task } from '../../cluster/status.ts'
 import type { Logger } from '../../env.ts'
-import { type CompactionCall, compactionError } from '../../model/compaction.ts'
+import { type CompactionCall, compactionError, compactionStepLabels } from '../../model/compaction.ts'
 import type { Requester, ResolvedBucket } from '../../model/requests.ts'
 import { requesterName } from '../monitoring/change-events.ts'
 import { CompactionCoordinator, type CompactionScope, silentMsMax } from './compaction-coordinator.ts'
@@ -36,6 +37,7 @@ export type CompactionsOptions = CompactedNode & {
 
 type Run = {
   compaction: CompactionJson
+  readonly beganMs: number
   readonly part: CompactionPart
   readonly ended: PromiseWithResolvers<void>
   /** Ends the run if its coordinator falls silent. */
@@ -59,7 +61,7 @@ export class Compactions {
     if (call.verb === 'start') return await this.#start(call.bucket, requester)
     const run = this.#runs.get(call.id)
     if (run === undefined)
-      throw new SunwiseError('NOT_FOUND', 'This node does not know the compaction, and may have restarted. Run another')
+      throw new SunwiseError('NOT_FOUND', 'This node knows no compaction with this id. A restart makes it forget all')
     if (call.verb === 'cancel') {
       run.part.stop(new SunwiseError('ABORTED', `The compaction was cancelled by ${requesterName(requester)}`))
       await run.ended.promise
@@ -86,8 +88,22 @@ export class Compactions {
     return run.part.advance(request)
   }
 
+  /** Describes the running compaction for the status. */
+  task(nowMs: number): Task | undefined {
+    const run = this.#running
+    if (run === undefined) return undefined
+    const { id, step, partitions: done, partitionsTotal: total } = run.compaction
+    const about = `the compaction ${id} is ${compactionStepLabels[step]}`
+    const sinceMs = Math.round(nowMs - (performance.now() - run.beganMs))
+    return { kind: 'compact', about, done, total, unit: 'partitions', sinceMs, waitsOn: [] }
+  }
+
   close(): void {
     for (const { part } of this.#runs.values()) part.stop(new SunwiseError('NOT_READY', 'It is stopping'))
+  }
+
+  get #running(): Run | undefined {
+    return this.#runs.values().find(({ compaction }) => compaction.state === 'running')
   }
 
   async #start(name: string | undefined, requester: Requester | undefined): Promise<CompactionJson> {
@@ -107,14 +123,13 @@ export class Compactions {
       to === nodeId ? this.receive(request) : await cluster!.ask(to, request)
     const what = bucket === undefined ? 'the store' : `the bucket "${bucket.name}"`
     logger.emit('compact.started', { id, what, by: requesterName(requester) })
-    const beganMs = performance.now()
     const begun = Promise.withResolvers<void>()
     const ended = new CompactionCoordinator({ id, bucket, scope, ask }).run(begun.resolve)
     const run = this.#runs.get(id)!
     void ended.then(() => {
       const { error } = run.compaction
       if (error === undefined)
-        logger.emit('compact.finished', { what, tookMs: Math.round(performance.now() - beganMs) })
+        logger.emit('compact.finished', { what, tookMs: Math.round(performance.now() - run.beganMs) })
       else logger.emit('compact.failed', { what, error: error.message })
       begun.resolve()
     })
@@ -125,7 +140,7 @@ export class Compactions {
 
   /** A second compaction cannot share the first, which may have passed a key that was deleted since. */
   #conflict(): SunwiseError | undefined {
-    const id = this.#runs.values().find(({ compaction }) => compaction.state === 'running')?.compaction.id
+    const id = this.#running?.compaction.id
     if (id === undefined) return undefined
     const message = `Another compaction is running. Wait for it, or end it with "sunwise compact --cancel ${id}"`
     return new SunwiseError('CONFLICT', message)
@@ -138,7 +153,7 @@ export class Compactions {
       this.#end(run)
     }, leaseMs).unref()
     const part = new CompactionPart(this.#options, this.#options.cluster())
-    const run: Run = { compaction, part, ended: Promise.withResolvers(), lease }
+    const run: Run = { compaction, beganMs: performance.now(), part, ended: Promise.withResolvers(), lease }
     this.#runs.set(compaction.id, run)
     const oldest = this.#runs.values().find((each) => each.compaction.state !== 'running')
     if (this.#runs.size > runsKept && oldest !== undefined) this.#runs.delete(oldest.compaction.id)

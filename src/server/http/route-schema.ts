@@ -26,6 +26,7 @@ const pathParameters: Readonly<Record<string, { readonly schema: Schema; parse(s
   bucket: { schema: { ...text, description: bucketNameRule }, parse: bucketNameOf },
   name: { schema: { ...text, description: userNameRule }, parse: userNameOf },
   id: { schema: { ...text, description: 'The id of a token: sixteen hexadecimal digits' }, parse: tokenIdOf },
+  compaction: { schema: { ...text, description: 'The id of a compaction' }, parse: (segment) => segment },
   key: {
     schema: {
       ...text,

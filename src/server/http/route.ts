@@ -22,7 +22,7 @@ export type Access = 'public' | Action
 /** The validated parts of a request. */
 export type RouteInput<Body> = {
   /** The decoded parameters of the path. Only `key` is still percent-encoded. */
-  readonly params: Readonly<Record<'bucket' | 'key' | 'name' | 'id', string>>
+  readonly params: Readonly<Record<'bucket' | 'key' | 'name' | 'id' | 'compaction', string>>
   readonly query: Readonly<Query>
   readonly body: Body
 }

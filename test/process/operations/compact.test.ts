@@ -183,6 +183,8 @@ test('Any member shows and cancels a compaction, which excludes others and fails
   const first = await compactionAt(nodes[1]!, 'POST')
   await until('it waits', async () => (await compactionAt(nodes[2]!, 'GET', first.id)).step === 'responses')
   await assert.rejects(client.compact(), hasCode('CONFLICT', new RegExp(`sunwise compact --cancel ${first.id}`)))
+  assert.match(await run('status'), new RegExp(`the compaction ${first.id} is waiting for stored responses`))
+  assert.equal((await nodes[0]!.request('DELETE', '/v1/compactions/mistyped')).status, 404)
   assert.equal(await run(`compact --cancel ${first.id}`), 'the compaction was cancelled\n')
   for (const node of nodes) assert.equal((await endOf(node, first.id)).error?.code, 'ABORTED')
 

@@ -65,6 +65,8 @@ export type ClusterView = Pick<ImpactInput, 'partitions' | 'buckets'> & {
   /** Both are undefined outside a cluster. */
   readonly topology?: Topology
   readonly waitingNotes?: readonly StatusNote[]
+  /** The running `sunwise compact`, which every member knows as a whole. */
+  readonly compaction?: Task | undefined
 }
 
 /** A task counts as stuck after this time without progress, with a known cause and without one. */
@@ -144,6 +146,7 @@ export function statusDocument(unsorted: ClusterView, atMs: number): ClusterStat
   const backlogs = view.nodes.flatMap(({ report }) => report?.backlogs ?? [])
   const groups = [...Map.groupBy(backlogs, ({ kind, target }) => `${kind} ${target}`).values()]
   const tasks = groups.map((parts) => taskOf(parts, view, causes, atMs))
+  if (view.compaction !== undefined) tasks.push(view.compaction)
   const stuckTasks = tasks.flatMap(({ kind, about, waitsOn }, index): DatedFinding[] => {
     // Hints for a node that is down are expected to wait.
     if (waitsOn.length === 0 || kind === 'hints') return []
@@ -359,7 +362,7 @@ function taskOf(
   }
 }
 
-function taskWords(kind: Task['kind'], target: string, { nodes }: ClusterView): Pick<Task, 'about' | 'unit'> {
+function taskWords(kind: RepairBacklog['kind'], target: string, { nodes }: ClusterView): Pick<Task, 'about' | 'unit'> {
   const unit = 'partitions'
   switch (kind) {
     case 'moves':

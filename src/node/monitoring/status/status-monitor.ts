@@ -77,6 +77,7 @@ export type StatusMonitorOptions = {
   readonly version: Pick<ClusterVersion, 'active' | 'describe'>
   readonly memories: () => readonly ShardMemory[]
   readonly isDiskStalled: () => boolean
+  readonly compaction: (nowMs: number) => ClusterView['compaction']
   readonly buckets: () => readonly BucketLevels[]
   readonly metrics: Pick<NodeMetrics, 'figures' | 'recentFailure' | 'samples' | 'certificateExpiryMs'>
   readonly refusals: () => NodeDescription['refusals']
@@ -240,7 +241,9 @@ export class StatusMonitor {
       caller === undefined || caller.may('admin') ? node : withoutSecrets(node, caller)
     const [nodes, refused] = [view.nodes.map(shown), (view.refused ?? []).map(shown)]
     const findings = [...view.findings, ...this.#findings.filter(({ kind }) => kind === 'restoreUnfinished')]
-    return { ...statusDocument({ ...view, nodes, refused, buckets, findings }, this.#nowMs), ...devLink }
+    const nowMs = this.#nowMs
+    const compaction = this.#options.compaction(nowMs)
+    return { ...statusDocument({ ...view, nodes, refused, buckets, findings, compaction }, nowMs), ...devLink }
   }
 
   /** Returns the impacts on the clients of this site, as far as this node knows without asking. */

@@ -28,12 +28,12 @@ function routeOf(verb: 'get' | 'cancel', method: Route['method'], summary: strin
   return {
     operationId: `${verb}Compaction`,
     method,
-    path: '/v1/compactions/{id}',
+    path: '/v1/compactions/{compaction}',
     access: 'admin',
     summary,
     responses: { 200: jsonResponse('The compaction', documents.compaction) },
     errors: ['NOT_FOUND', 'OVERLOADED'],
-    handle: (request, { params }) => forward(request, { verb, id: params.id }),
+    handle: (request, { params }) => forward(request, { verb, id: params.compaction }),
   }
 }
 

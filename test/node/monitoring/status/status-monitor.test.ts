@@ -34,6 +34,7 @@ function monitored(server?: ServerView, member?: MemberView) {
   const logger = new EventLog(() => {}, 'db1')
   const expiryMs = { clients: undefined as number | undefined, peers: Date.now() + 99 * dayMs }
   const monitor = new StatusMonitor({
+    compaction: () => undefined,
     version: { active: 1, describe: () => ({ oldest: 1, newest: 1, active: 1, prepared: 1 }) },
     nodeId: '00000000000000aa',
     member: () => member,
