@@ -144,7 +144,7 @@ export type CommittedJson = JsonOf<typeof committed>
 const committed = objectOf({ epoch: integer, etag: optional(etag), clusterId: optional(text), blocked })
 
 /** What a manual compaction is doing, in the order of its work. */
-export const compactionSteps = ['prepare', 'hints', 'repair', 'flush', 'tables', 'responses', 'files'] as const
+export const compactionSteps = ['prepare', 'hints', 'repair', 'merge', 'flush', 'tables', 'responses', 'files'] as const
 export type CompactionStep = (typeof compactionSteps)[number]
 export const compactionStates = ['running', 'succeeded', 'failed'] as const
 

@@ -7,14 +7,14 @@ export type CompactionCall =
 
 export type CompactionFailure = { readonly code: string; readonly message: string }
 
-/** Returns the error of a compaction that has failed. It has changed no key. */
+/** Returns the error of a compaction that has failed. It has changed no value. */
 export function compactionError({ code, message }: CompactionFailure): SunwiseError {
   const known = Object.hasOwn(ErrorTable, code) ? (code as ErrorCode) : 'INTERNAL'
   return new SunwiseError(known, message, { outcome: 'none' })
 }
 
 /** No member begins a stage before all have finished the one before. A single node has only the last. */
-export const compactionStages = ['prepare', 'hints', 'repair', 'shards'] as const
+export const compactionStages = ['prepare', 'hints', 'repair', 'merge', 'shards'] as const
 export type CompactionStage = (typeof compactionStages)[number]
 
 /** What a compaction is doing in each of its steps. */
@@ -22,6 +22,7 @@ export const compactionStepLabels = {
   prepare: 'preparing',
   hints: 'delivering hints',
   repair: 'repairing',
+  merge: 'merging siblings',
   flush: 'flushing logs',
   tables: 'rewriting tables',
   responses: 'waiting for stored responses to expire',

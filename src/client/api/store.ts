@@ -603,7 +603,7 @@ export type CompactOptions = {
 export type CompactProgress = {
   readonly id: string
   /** What the node that is furthest behind is doing. */
-  readonly step: 'prepare' | 'hints' | 'repair' | 'flush' | 'tables' | 'responses' | 'files'
+  readonly step: 'prepare' | 'hints' | 'repair' | 'merge' | 'flush' | 'tables' | 'responses' | 'files'
   /** The rewritten partitions of all nodes. A node starts again after it has waited for responses. */
   readonly partitions: number
   readonly partitionsTotal: number

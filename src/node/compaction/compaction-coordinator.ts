@@ -8,7 +8,7 @@ import type { CompactionRequest, PartReport } from '../../cluster/compaction-mes
 import type { CompactionJson } from '../../cluster/documents.ts'
 import { Limits } from '../../config.ts'
 import type { CompactionFailure } from '../../model/compaction.ts'
-import { compactionStages } from '../../model/compaction.ts'
+import { compactionStages, compactionStepLabels } from '../../model/compaction.ts'
 import { earliestStep } from './compaction-part.ts'
 
 /** The nodes of a compaction, as they were at its start. */
@@ -32,8 +32,8 @@ type CoordinatorOptions = {
 
 const roundMs = 100
 export const silentMsMax = 10_000
-/** Hints and repair wait for a full node, so the compaction fails if they make no progress for this long. */
-const stalledMsMax = 30_000
+/** Hints and repair can wait forever, so the compaction fails after this time without progress. */
+const stalledMsMax = { fullDisk: 30_000, otherwise: 60_000 } as const
 
 export class CompactionCoordinator {
   readonly #options: CoordinatorOptions
@@ -110,7 +110,7 @@ export class CompactionCoordinator {
 
   #failure(nowMs: number): CompactionFailure | undefined {
     const { scope } = this.#options
-    const isStalled = this.#progress.left > 0 && nowMs - this.#progress.atMs > stalledMsMax
+    const stalledMs = this.#progress.left > 0 ? nowMs - this.#progress.atMs : 0
     for (const { nodeId, name } of scope.nodes) {
       const { part, atMs = this.#beganMs } = this.#reports.get(nodeId) ?? {}
       const failure = (code: string, why: string): CompactionFailure => ({
@@ -120,8 +120,12 @@ export class CompactionCoordinator {
       if (part?.error !== undefined) return failure(part.error.code, part.error.message)
       if (nowMs - atMs > silentMsMax)
         return failure('NOT_READY', 'It does not respond. Run the compaction again once it is up')
-      if (isStalled && part?.isDiskFull)
+      if (stalledMs > stalledMsMax.fullDisk && part?.isDiskFull)
         return failure('DISK_FULL', 'Its disk is too full for the writes that it has missed. Free some space')
+    }
+    if (stalledMs > stalledMsMax.otherwise) {
+      const message = `Cannot compact: ${compactionStepLabels[this.#compaction.step]} makes no progress. See "sunwise status"`
+      return { code: 'NOT_READY', message }
     }
     if (!scope.hasChanged()) return undefined
     const message = 'Cannot compact: the members have changed. Run it again after "sunwise status --wait 1h"'

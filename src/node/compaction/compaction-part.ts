@@ -5,6 +5,7 @@
  *             compacts what it has, because it could not store what repair brings.
  *   hints     waits until the hints with values are delivered
  *   repair    compares all replicas, so that each has every delete
+ *   merge     drops the values that the keys of merging buckets only hide (merge-stage.ts)
  *   shards    lets each shard rewrite its files (engine/storage/manual-compaction.ts), and removes
  *             the tables that crashed shards have left
  */
@@ -37,6 +38,8 @@ export type CompactedMember = {
   hasPendingRequests(): boolean
   watchHints(): () => number
   beginRepair(): () => number
+  /** `check` throws once the compaction has ended. */
+  merge(bucketId: number | undefined, check: () => void): Promise<void>
 }
 
 const pollMs = 50
@@ -112,6 +115,9 @@ export class CompactionPart {
       await this.#untilNoneLeft(stage, member.watchHints())
       // A hint whose target has lost the key is replaced by hints for the present replicas.
       await this.#untilNoneLeft(stage, member.watchHints())
+    } else if (stage === 'merge') {
+      this.#report.step = stage
+      await member.merge(bucketId, () => this.#check())
     } else await this.#untilNoneLeft(stage, member.beginRepair())
   }
 
@@ -126,13 +132,17 @@ export class CompactionPart {
   /** Waits for a condition. Rejects once the part has stopped. */
   async #until(isMet: () => boolean | Promise<boolean>): Promise<void> {
     for (; ; await delay(pollMs)) {
-      if (this.#failure !== undefined) throw this.#failure
-      const { all, crashes } = this.#node.workers
-      // A shard that restarts may have lost deletes that repair had brought.
-      if (crashes !== this.#crashes || all.some(({ isUp }) => !isUp))
-        throw new SunwiseError('SHARD_UNAVAILABLE', 'A shard has restarted. Run the compaction again')
+      this.#check()
       if (await isMet()) return
     }
+  }
+
+  #check(): void {
+    if (this.#failure !== undefined) throw this.#failure
+    const { all, crashes } = this.#node.workers
+    // A shard that restarts may have lost deletes that repair had brought.
+    if (crashes !== this.#crashes || all.some(({ isUp }) => !isUp))
+      throw new SunwiseError('SHARD_UNAVAILABLE', 'A shard has restarted. Run the compaction again')
   }
 
   async #compactShards(bucketId: number | undefined): Promise<void> {

@@ -9,6 +9,7 @@ import type { Topology } from '../../cluster/topology/topology.ts'
 import type { ClusterMember } from '../../member/member.ts'
 import type { CompactionScope } from '../compaction/compaction-coordinator.ts'
 import type { CompactedCluster } from '../compaction/compactions.ts'
+import { type MergeParts, mergeKeys } from '../compaction/merge-stage.ts'
 import type { Node } from '../node.ts'
 import type { AppliedMetadata } from './applied-metadata.ts'
 
@@ -98,6 +99,29 @@ export class MemberCompaction implements CompactedCluster {
     this.#member.wake()
     // A node is not at rest while it has partitions that have moved away, or that lack data.
     return () => (backlogs.list().find(({ kind }) => kind === 'repair')?.left ?? 0) + Number(!replicaManager.isAtRest)
+  }
+
+  async merge(bucketId: number | undefined, check: () => void): Promise<void> {
+    const member = this.#member
+    const { replicaManager } = member.repair
+    // All replicas have the same records by now, so one of them is enough.
+    const isOwn = (partition: number): boolean => {
+      const holders = replicaManager.holdersOf(partition).toSorted()
+      return holders[partition % holders.length] === this.#node.identity.nodeId
+    }
+    const partitions = [...member.topology!.partitions.keys()].filter(isOwn)
+    const parts: MergeParts = {
+      list: (...given) => member.localShards.list(...given),
+      mutate: (...given) => member.router.mutate(...given),
+      epochMs: () => this.#node.time.clock.epochMs(),
+      check: () => {
+        check()
+        member.wake()
+      },
+    }
+    for (const bucket of this.#node.metadata.inForce.buckets)
+      if (bucket.conflict === 'merge' && (bucketId ?? bucket.id) === bucket.id)
+        await mergeKeys(parts, bucket, partitions)
   }
 }
 

@@ -125,6 +125,73 @@ test('Compact waits until a replica that was down has the deletes (nightly)', as
   assert.deepEqual(secrets(), [[], [], []])
 })
 
+test('Compact erases the values that the siblings of a merging key only hide (slow)', async (t) => {
+  await using held = new AsyncDisposableStack()
+  const { nodes, client, restart, untilUp, secrets } = await threeNodes(t, held)
+  const merging = await client.putBucket('merging', { conflict: 'merge' })
+  // One partition has more keys than a page of the stage.
+  const keys = Array.from({ length: 100 }, (_, index) => `{one}${index}`)
+  const all = { w: 'all' } as const
+  for (const key of keys) await merging.edit(key, { set: { card: secret('removed'), name: 'ann' } }, all)
+  for (const key of ['deleted', 'emptied']) await merging.edit(key, { add: [secret(key, 0), 'other'] }, all)
+  await nodes[2]!.stop()
+  await untilUp(2)
+  for (const key of keys) await merging.edit(key, { remove: ['card'] })
+  for (const key of ['deleted', 'emptied']) await merging.delete(key)
+
+  // db3 has missed that, and edits the same keys alone.
+  await Promise.all([nodes[0]!.stop(), nodes[1]!.stop()])
+  await restart(2)
+  const alone = held.use(connect(nodes[2]!.ready.http, patient)).bucket('merging')
+  for (const key of keys) await alone.edit(key, { set: { city: 'oslo' } }, { w: 1 })
+  await alone.edit('deleted', { add: ['new'] }, { w: 1 })
+  await alone.edit('emptied', { remove: ['other'] }, { w: 1 })
+  await Promise.all([restart(0), restart(1)])
+  for (const node of nodes) await succeed(`status --wait 60s --endpoint ${node.ready.http} --timeout 60s`)
+
+  await succeed(`compact merging --endpoint ${nodes[0]!.ready.http} --timeout 60s`)
+  assert.deepEqual(secrets(), [[], [], []])
+  const read = async (key: string) => (await alone.get(key, { r: 'all' }))?.json()
+  assert.deepEqual(await Promise.all([keys[99]!, 'deleted', 'emptied'].map(read)), [
+    { city: 'oslo', name: 'ann' },
+    ['new'],
+    undefined,
+  ])
+})
+
+test('Compact edits a merging key that hides expired values, and no other (slow)', async (t) => {
+  await using held = new AsyncDisposableStack()
+  const { client } = await threeNodes(t, held)
+  const merging = await client.putBucket('merging', { conflict: 'merge' })
+  await merging.edit('again', { set: { card: 'old' } }, { ttlMs: 100 })
+  await until('the key has expired', async () => (await merging.get('again')) === undefined)
+  const keys = ['again', 'plain']
+  for (const key of keys) await merging.edit(key, { set: { user: 'ann' } }, { w: 'all' })
+  const read = () => Promise.all(keys.map(async (key) => (await merging.get(key, { r: 'all' }))!))
+  const before = await read()
+  await client.compact()
+  const changes = (await read()).map((entry, index) => [entry.json(), entry.etag !== before[index]!.etag])
+  assert.deepEqual(changes, [
+    [{ user: 'ann' }, true],
+    [{ user: 'ann' }, false],
+  ])
+})
+
+test('Compact fails if repair makes no progress (nightly)', async (t) => {
+  await using held = new AsyncDisposableStack()
+  const root = temporaryDirectory(t)
+  const founders = names.map((name) => ({
+    directory: join(root, name),
+    // The segments of db3 are too small for the value.
+    flags: ['--shards', '1', ...(name === 'db3' ? ['--memory', '128mb'] : ['--memory', '512mb', '--value-max', '8mb'])],
+  }))
+  const [first] = await foundCluster(held, founders)
+  await succeed(`status --wait 60s --endpoint ${first!.ready.http} --timeout 60s`)
+  const client = held.use(connect(first!.ready.http, patient))
+  await client.put('large', new Uint8Array(7 << 20))
+  await assert.rejects(client.compact(), hasCode('NOT_READY', /makes no progress/))
+})
+
 test('Compact fails when partitions move, and then clears them and the hints (nightly)', async (t) => {
   await using held = new AsyncDisposableStack()
   const { nodes, client, run, restart, untilUp, secrets } = await threeNodes(t, held)
