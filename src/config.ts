@@ -231,10 +231,11 @@ export const RepairLimits = {
   hintAgeMsMax: 3 * 3_600_000,
   /**
    * Default combined rate limit for hints, replica comparison and moves, and what they read. It is
-   * a quarter of a gigabit link, which leaves the rest to requests. 100 GiB move in less than an
-   * hour.
+   * a quarter of a gigabit link, which leaves the rest to requests.
    */
   repairBytesPerSecondDefault: 32 * MiB,
+  /** Default rate of transfers while they slow down no client. A terabyte then moves in two hours. */
+  transferBytesPerSecondDefault: 128 * MiB,
   /**
    * Writes that a node has in flight to another site, and that it relays for other sites. Further
    * ones become hints. Repair has as many in flight, because most of them are on the link.
@@ -588,7 +589,7 @@ export type Config = {
   readonly compression: Compression
   /** Rate at which an idle node checks tables for damage, in bytes per second. 0 turns the check off. */
   readonly scrubBytesPerSecond: number
-  /** A member's combined rate limit for hints, replica comparison and moves, in bytes per second. */
+  /** A member's combined rate limit for hints, replica comparison and moves, in bytes per second. 0: the defaults. */
   readonly repairBytesPerSecond: number
   /** A request that takes at least this long enters the log of slow requests. */
   readonly slowRequestMs: number
@@ -609,7 +610,7 @@ export const ConfigDefaults = {
   valueBytesMax: Limits.valueBytesDefault,
   compression: 'none',
   scrubBytesPerSecond: 4 * MiB,
-  repairBytesPerSecond: RepairLimits.repairBytesPerSecondDefault,
+  repairBytesPerSecond: 0,
   slowRequestMs: 100,
   segmentBytes: 0,
 } as const satisfies Omit<Config, 'directory'>

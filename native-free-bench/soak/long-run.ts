@@ -7,7 +7,6 @@ import { appendFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { createHistogram } from 'node:perf_hooks'
 import { createInterface } from 'node:readline'
-import { RepairLimits } from '../../src/config.ts'
 import { describeEnvironment } from '../harness/machine.ts'
 import { Dataset, mixRecordBytes, mixValueBytes } from '../load/dataset.ts'
 import { type Sender, SustainedLoad } from '../load/sustained-load.ts'
@@ -65,11 +64,7 @@ export class LongRun implements AsyncDisposable {
   static async start(name: RunName, options: LongRunOptions): Promise<LongRun> {
     const { directory, records, shards, memoryMiB } = options
     const environment = describeEnvironment()
-    const flags = [
-      `--shards=${shards}`,
-      `--memory=${memoryMiB}mb`,
-      `--repair-rate=${RepairLimits.repairBytesPerSecondDefault / 2 ** 20}mb`,
-    ]
+    const flags = [`--shards=${shards}`, `--memory=${memoryMiB}mb`, '--repair-rate=0']
     await using held = new AsyncDisposableStack()
     const reference = held.use(await ReferenceWork.start())
     const run = new LongRun(await Cluster.found(directory, { flagsOf: () => flags }), reference, options)

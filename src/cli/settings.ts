@@ -284,10 +284,10 @@ const rows = {
   },
   repairRate: {
     argument: '<size>',
-    help: 'bytes per second for repairing replicas and moving data to other nodes. A higher rate slows down requests',
-    expected: 'a size from 1mb to 1tb',
-    fallback: '32mb',
-    parse: between(1024 ** 2, 1024 ** 4, parseBytes),
+    help: 'bytes per second for repairing replicas and moving data to other nodes. 0 means 32mb, and 128mb for moves while requests stay fast',
+    expected: 'a size from 1mb to 1tb, or 0',
+    fallback: '0',
+    parse: (text) => (text === '0' ? 0 : between(1024 ** 2, 1024 ** 4, parseBytes)(text)),
   },
   adminFile: {
     ...path,

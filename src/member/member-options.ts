@@ -49,10 +49,7 @@ export interface ClusterMemberOptions extends LeadershipOptions, PeerSettings, R
   readonly mayLackWrites?: boolean
   /** Addresses where other members may be. */
   readonly seeds: readonly string[]
-  /**
-   * Limit for hints, exchanges and moves together. Default:
-   * `RepairLimits.repairBytesPerSecondDefault`.
-   */
+  /** Limit for hints, exchanges and moves together. See `RepairBudget` for the default. */
   readonly repairBytesPerSecond?: number
   /**
    * Describes this node to operators, with its history after `sinceMs`, and its load if that is

@@ -57,7 +57,7 @@ import {
   type TopologyLogStore,
 } from '../cluster/topology/topology-log-store.ts'
 import { MemberNotifications } from '../cluster/watch/member-notifications.ts'
-import { Limits, RepairLimits } from '../config.ts'
+import { Limits } from '../config.ts'
 import { FrameKind, frameKindAt } from '../engine/frames/frame.ts'
 import type { ResolvedBucket } from '../model/requests.ts'
 import { ChangeGuard } from './change-guard.ts'
@@ -122,7 +122,7 @@ export class ClusterMember {
     const repairFirst = (partition: number): void => this.repair.exchanges.repairFirst(partition)
 
     // This node's own data.
-    const budget = new RepairBudget(clock, options.repairBytesPerSecond ?? RepairLimits.repairBytesPerSecondDefault)
+    const budget = new RepairBudget(clock, options.repairBytesPerSecond ?? 0)
     this.repairBudget = budget
     const localShards = new LocalShards({
       ...options,
@@ -301,6 +301,7 @@ export class ClusterMember {
       isRetiredBucket: isRetired,
       oversized: this.repair.oversized,
       server: replicaServer,
+      budget,
       congestion,
       leader: this.coordinator.kinds.strong.leader,
       relays: this.coordinator.relays,

@@ -62,8 +62,8 @@ export function configOf(options: ConfigOptions, use: CoreUse & MemoryUse): Conf
   check(scrubBytesPerSecond >= 0 && scrubBytesPerSecond <= 2 ** 30, 'the scrub rate must be 0 to 1 GiB per second')
   const repairBytesPerSecond = options.repairBytesPerSecond ?? ConfigDefaults.repairBytesPerSecond
   check(
-    repairBytesPerSecond >= 2 ** 20 && repairBytesPerSecond <= 2 ** 40,
-    'the repair rate must be 1 MiB to 1 TiB per second',
+    repairBytesPerSecond === 0 || (repairBytesPerSecond >= 2 ** 20 && repairBytesPerSecond <= 2 ** 40),
+    'the repair rate must be 0, or 1 MiB to 1 TiB per second',
   )
   const { segmentBytes = 0, slowRequestMs = ConfigDefaults.slowRequestMs } = options
   check(

@@ -558,7 +558,7 @@ test('start prints one ready line, drains on the first signal and exits on the s
     valueBytesMax: 1024 ** 2,
     compression: 'none',
     scrubBytesPerSecond: 4 * 1024 ** 2,
-    repairBytesPerSecond: 32 * 1024 ** 2,
+    repairBytesPerSecond: 0,
     slowRequestMs: 100,
     adminFile: undefined,
     tls: undefined,

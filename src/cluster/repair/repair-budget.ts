@@ -17,6 +17,9 @@
  * read of tables. Such a read reserves `RepairLimits.repairStepBytes` until it ends. Otherwise all
  * waiting reads would start at once, because none has been charged yet.
  *
+ * Without a configured rate, the chunks of transfers cost less while they slow down no client. Only
+ * they notice that (replica/congestion.ts), so the other kinds keep the cautious default.
+ *
  * Has no thread of its own: `tick` fills the bucket and starts waiting requests. The queues are
  * bounded by what their users have in flight.
  */
@@ -41,6 +44,8 @@ export class RepairBudget implements ReadBudget {
   readonly #clock: Clock
   readonly #bytesPerMs: number
   readonly #tokensMax: number
+  /** The share of its bytes that `discountChunk` returns. */
+  readonly #discount: number
   #tokens: number
   #filledMs: number
   readonly #queues: Record<RepairKind, Waiting[]> = { hints: [], exchanges: [], moves: [], reads: [] }
@@ -55,10 +60,13 @@ export class RepairBudget implements ReadBudget {
   /** The time that the budget has lost through `forfeit`. */
   yieldedMs = 0
 
+  /** With a rate of 0, the defaults apply. */
   constructor(clock: Clock, bytesPerSecond: number) {
-    assert(bytesPerSecond > 0, 'The repair rate must be positive')
+    assert(bytesPerSecond >= 0, 'The repair rate must not be negative')
+    const { repairBytesPerSecondDefault, transferBytesPerSecondDefault } = RepairLimits
     this.#clock = clock
-    this.#bytesPerMs = bytesPerSecond / 1000
+    this.#bytesPerMs = (bytesPerSecond || repairBytesPerSecondDefault) / 1000
+    this.#discount = bytesPerSecond === 0 ? 1 - repairBytesPerSecondDefault / transferBytesPerSecondDefault : 0
     this.#tokensMax = this.#bytesPerMs * burstMs
     this.#tokens = this.#tokensMax
     this.#filledMs = clock.monotonicMs()
@@ -124,6 +132,13 @@ export class RepairBudget implements ReadBudget {
     this.#tokens -= bytes
     if (this.waiting > 0) this.#shares[kind] += bytes
     this.used[kind] += bytes
+  }
+
+  /** Call this after a chunk was charged whose source is not congested. */
+  discountChunk(bytes: number): void {
+    if (this.#discount === 0) return
+    this.#tokens += this.#discount * bytes
+    this.tick()
   }
 
   /** Discards tokens without counting them as used, so that the next requests wait. */

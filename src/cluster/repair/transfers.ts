@@ -369,6 +369,7 @@ export class Transfers {
       // A new topology may have cancelled some of the transfers while the request was in flight.
       const isWanted = ({ partition }: PageChunk): boolean => transfers.includes(this.#transfers.get(partition)!)
       this.#addChunks(stream, bucketId, chunks.filter(isWanted))
+      if (!page.isCongested) this.#options.budget.discountChunk(entries.length)
     })
   }
 

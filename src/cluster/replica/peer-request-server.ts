@@ -20,6 +20,7 @@ import { bucketDeleted, tooLate, wrongEpoch } from '../request-errors.ts'
 import type { Acceptor } from './acceptor.ts'
 import type { Congestion } from './congestion.ts'
 import type { PeerPackets } from './peer-packets.ts'
+import type { ReadBudget } from './replica.ts'
 import type { ReplicaMap } from './replica-map.ts'
 import type { ReplicaPlans } from './replica-plan.ts'
 import { notCompared, type ReplicaServer } from './replica-server.ts'
@@ -28,6 +29,7 @@ import type { Replicas } from './replicas.ts'
 export type PeerRequestServerOptions = {
   readonly clock: Clock
   readonly congestion: Pick<Congestion, 'recordChunk'>
+  readonly budget: Pick<ReadBudget, 'discountChunk'>
   readonly replicaMap: () => ReplicaMap
   readonly replicaPlans: ReplicaPlans
   readonly replicas: Pick<Replicas, 'own'>
@@ -227,6 +229,7 @@ export class PeerRequestServer {
         writePage(result, [entries], page)
         responder.onResult(result, id)
         result.release()
+        if (isChunk && !isCongested) this.#options.budget.discountChunk(entries.length)
       },
     )
   }

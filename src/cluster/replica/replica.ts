@@ -154,6 +154,8 @@ export type Throttle = {
 export type ReadBudget = {
   /** Whether a read would have to wait. */
   readonly isSpent: boolean
+  /** Call this after reading a chunk of a transfer, unless this node is congested. */
+  discountChunk(bytes: number): void
   /**
    * Calls `start` once the budget allows a read. The reader calls `charge` once, with the bytes
    * that it read or with its error. If the read's turn comes after `timeoutMs`, calls `expired`

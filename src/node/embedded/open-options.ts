@@ -50,7 +50,10 @@ export type OpenOptions = MemberOptions &
     readonly compression?: Compression | undefined
     /** Rate at which tables are checked for damage, in bytes per second. Default 4 MiB. 0 turns it off. */
     readonly scrubBytesPerSecond?: number | undefined
-    /** Rate at which a cluster member repairs and moves replicas, in bytes per second. Default 32 MiB. */
+    /**
+     * Rate at which a cluster member repairs and moves replicas, in bytes per second. Default 32 MiB,
+     * and 128 MiB for moves while requests stay fast.
+     */
     readonly repairBytesPerSecond?: number | undefined
     /** A request that takes this many milliseconds enters the log of slow requests. Default 100. */
     readonly slowRequestMs?: number | undefined

@@ -135,3 +135,25 @@ test('RepairBudget: a read of nothing lets the next one start without a tick', (
   for (let count = 0; count < 3; count++) running.pop()!(0)
   assert.deepEqual([budget.isSpent, budget.used.reads], [false, 0])
 })
+
+test('RepairBudget: discounted chunks get four times the default rate, but never more than a configured one', () => {
+  const chunkBytes = 2 ** 20
+  const mebibytesPerSecond = (rate: number, isDiscounted: boolean): number => {
+    const clock = new SimClock()
+    const budget = new RepairBudget(clock, rate)
+    let arrived = 0
+    const fetch = (): void => budget.request('moves', chunkBytes, () => arrived++)
+    fetch()
+    for (let ms = 0; ms < 100_000; ms++) {
+      clock.advance(1)
+      budget.tick()
+      if (arrived === 0) continue
+      arrived--
+      if (isDiscounted) budget.discountChunk(chunkBytes)
+      fetch()
+    }
+    return Math.round(budget.used.moves / chunkBytes / 100)
+  }
+  const rates = [mebibytesPerSecond(0, true), mebibytesPerSecond(0, false), mebibytesPerSecond(32 * chunkBytes, true)]
+  assert.deepEqual(rates, [128, 32, 32])
+})

@@ -397,6 +397,18 @@ test('Transfers: a rebuild and a resync yield half as much as a join', () => {
   assert.deepEqual(urgent, Array(2).fill({ yieldedMs: 3 * 25, hasUrgentTables: true }))
 })
 
+test('Transfers: only the chunks of a source that is not congested are discounted', (t) => {
+  const discounts = [false, true].map((isCongested) => {
+    const fixture = new Fixture(undefined, 0)
+    const discountChunk = t.mock.method(fixture.budget, 'discountChunk')
+    fixture.isCongested = isCongested
+    fixture.transfers.adopt(topologyAt('streaming', 5))
+    assert.equal(fixture.pass(2000).stored.length, 2 * keys.length)
+    return discountChunk.mock.callCount() / fixture.requested.length
+  })
+  assert.deepEqual(discounts, [1, 0])
+})
+
 test('Transfers: a join takes large chunks from an idle source, but not over a slow link', () => {
   const [near, far] = [0, 1000].map((roundTripMs) => {
     const fixture = new Fixture(undefined, 1e9)

@@ -74,6 +74,7 @@ class Fixture {
       respond: (_node, _id, result) => this.#record(result),
       responderOf: () => ({ onResult: (result) => this.#record(result) }),
     },
+    budget: { discountChunk: () => assert.fail('No list is for a transfer') },
     congestion: { recordChunk: () => assert.fail('No list is for a transfer') },
     promisedTerms: this.#promisedTerms,
     leader: { submit: () => this.results.push('leader') },

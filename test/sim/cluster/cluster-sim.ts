@@ -165,7 +165,7 @@ export class ClusterSim {
           acceptor: acceptorOf(name),
           seeds: members,
           send: (to, bytes) => this.network.send(name, to, bytes),
-          repairBytesPerSecond: options.repairBytesPerSecond ?? RepairLimits.repairBytesPerSecondDefault,
+          repairBytesPerSecond: options.repairBytesPerSecond ?? 0,
           hintBytesMax: options.hintBytesMax ?? RepairLimits.hintBytesMax,
           leadershipWaitMs: options.leadershipWaitMs,
           syncIntervalMs: options.syncIntervalMs ?? 100,

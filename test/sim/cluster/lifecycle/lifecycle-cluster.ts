@@ -71,7 +71,7 @@ export class LifecycleNode implements SimHost {
       durability: 'sync',
       sliceBytesMin: undefined,
       hasMoreMemory: false,
-      repairBytesPerSecond: RepairLimits.repairBytesPerSecondDefault,
+      repairBytesPerSecond: 0,
       hintBytesMax: RepairLimits.hintBytesMax,
       leadershipWaitMs: undefined,
       syncIntervalMs: 100,
