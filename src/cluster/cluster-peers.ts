@@ -25,8 +25,9 @@ import type { Congestion } from './replica/congestion.ts'
 import { PeerCalls } from './replica/peer-calls.ts'
 import { afterChannel, Channel, type ChannelHandlers, framed, PeerNetwork } from './replica/peer-network.ts'
 import { PeerPackets, type PeerPacketsOptions } from './replica/peer-packets.ts'
-import type { NodeSpeed, ReplicaMap } from './replica/replica-map.ts'
+import type { NodeSpeed } from './replica/replica-map.ts'
 import { Stragglers } from './replica/stragglers.ts'
+import type { TopologyReplicaMap } from './replica/topology-replica-map.ts'
 import { UnreadableMessages } from './replica/unreadable-messages.ts'
 
 /** The options that the member passes on from its caller. */
@@ -53,7 +54,7 @@ export type ClusterPeersOptions = PeerSettings &
   Omit<RollbackCheckOptions, 'calls' | 'isUrgent' | 'send'> & {
     readonly congestion: Pick<Congestion, 'recordLatency'>
     /** Returns undefined while no topology is in use. */
-    readonly replicaMap: () => ReplicaMap | undefined
+    readonly replicaMap: () => TopologyReplicaMap | undefined
     /** Stores which partitions need a resync after the rollback check has found a loss of data. */
     readonly resyncList: Pick<ResyncList, 'tick'>
   }
@@ -127,6 +128,8 @@ export class ClusterPeers {
     this.slowNodes = new SlowNodes({
       ...options,
       peers: () => this.others.filter(isAlive),
+      isJoining: (other) =>
+        replicaMap()?.topology.members.some(({ nodeId, state }) => nodeId === other && state === 'joining') === true,
       nearPeers: () =>
         replicaMap() === undefined ? [] : this.others.filter((other) => isAlive(other) && !this.#isFar(other)),
       send: (to, message) => network.send(to, Channel.speed, speedCodec.encode(message)),

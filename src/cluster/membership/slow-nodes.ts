@@ -16,6 +16,7 @@ export type SlowNodesOptions = SlownessDetectorOptions & {
   readonly isStalled: () => boolean
   /** Returns the other members that this node can reach. */
   readonly peers: () => readonly string[]
+  readonly isJoining: (nodeId: string) => boolean
 }
 
 /** A node is stalled, or else slow for this cause. */
@@ -48,9 +49,13 @@ export class SlowNodes {
     return this.#shedsClients
   }
 
-  /** Whether this node reaches a member that is not stalled. */
+  /**
+   * Whether this node reaches a member that is not stalled. One that joins does not count: it would
+   * only forward the requests, and on shared storage its transfers may be what stalls all others.
+   */
   get hasHealthyPeer(): boolean {
-    return this.#options.peers().some((each) => this.stateOf(each) !== 'stalled')
+    const { peers, isJoining } = this.#options
+    return peers().some((each) => this.stateOf(each) !== 'stalled' && !isJoining(each))
   }
 
   /** Whether any member is slow or stalled. */

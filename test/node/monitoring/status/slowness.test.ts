@@ -9,7 +9,13 @@ const healthy: SpeedSample = { lateMs: 0.2, cpuShare: 0.2, roundTripMs: 0.5, syn
 /** A node with two healthy peers. `peer` receives its declarations. */
 function declaringNode() {
   let [nowMs, own] = [0, healthy]
-  const options = { measureSpeed: () => own, isStalled: () => false, peers: () => ['a'], nearPeers: () => ['a', 'b'] }
+  const options = {
+    measureSpeed: () => own,
+    isStalled: () => false,
+    isJoining: () => false,
+    peers: () => ['a'],
+    nearPeers: () => ['a', 'b'],
+  }
   const peer = new SlowNodes({ ...options, self: 'a', send: () => {} })
   const node: SlowNodes = new SlowNodes({
     ...options,

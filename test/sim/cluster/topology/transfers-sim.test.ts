@@ -111,6 +111,19 @@ test('Transfers: a new node receives tables, no faster than the repair rate (slo
   assert.ok(rate < 1.1 * slow.repairBytesPerSecond && rate > 0.7 * slow.repairBytesPerSecond, `${rate} B/s`)
 })
 
+test('Transfers: members that stall together shed no clients to the node that joins (slow)', () => {
+  const fixture = new Fixture('stall', slow)
+  const { sim, last } = fixture
+  fixture.join()
+  fixture.until(() => fixture.chunks.length > 0)
+  const members = sim.nodes.filter((node) => node !== last)
+  for (const member of members) member.hangDisk()
+  const shedsClients = (): boolean => members.some(({ node }) => node.peers.slowNodes.shedsClients)
+  assert.ok(!sim.passUntil(shedsClients, 6000))
+  const speeds = sim.nodes.map(({ nodeId }) => members[0]!.node.peers.speedOf(nodeId))
+  assert.deepEqual(speeds, ['stalled', 'stalled', 'normal'])
+})
+
 test('Transfers: a source keeps its own repair rate, although the new node has a higher one (slow)', () => {
   const fixture = new Fixture('rate of the source', slow)
   const { last, chunks } = fixture
