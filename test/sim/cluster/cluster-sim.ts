@@ -70,6 +70,13 @@ const manyKeys = 500
 /** Errors that clients cause by leaving siblings, whatever the nodes do. */
 const limitCodes = new Set(['TOO_MANY_SIBLINGS', 'VERSION_SET_TOO_LARGE'])
 
+/**
+ * While sites are cut, a merging key remembers its writes. A real record has space for all that the
+ * limits allow, but a tiny one only for about a hundred, which a long run exceeds.
+ */
+const needsLargeRecords = ({ conflict, faults, operations }: ClusterSimOptions): boolean =>
+  conflict === 'merge' && faults.includes('siteCut') && operations > 600
+
 export class ClusterSim {
   readonly options: ClusterSimOptions
   readonly random: SeededRandom
@@ -160,7 +167,7 @@ export class ClusterSim {
           durability: options.durability ?? 'sync',
           sliceBytesMin: options.sliceBytesMin,
           hasFalsePositives: options.hasFalsePositives,
-          hasMoreMemory: options.hasMoreMemory ?? false,
+          hasMoreMemory: options.hasMoreMemory ?? needsLargeRecords(options),
           founds: members.includes(name) ? this.founds : undefined,
           acceptor: acceptorOf(name),
           seeds: members,
@@ -181,6 +188,7 @@ export class ClusterSim {
       this.#byName.set(node.name, node)
       node.exchangePauseMs = options.exchangePauseMs ?? exchangePauseMs
       node.stabilityPauseMs = options.stabilityPauseMs
+      if (needsLargeRecords(options)) node.versionSetBytesMax *= 8
     }
     this.faults = new ClusterFaults(this)
     this.network.asksForDot = (bytes) => hasKind(bytes, FrameKind.write, FrameKind.edit, FrameKind.apply)
