@@ -118,17 +118,11 @@ export function mistakesSuite(name: string, open: () => Store): void {
     'a function that writes a key which it has read repeats that until its time limit (slow)',
     async (strong) => {
       const limit = { timeoutMs: 1000 }
+      const runs: Promise<unknown>[] = []
       const calls: Record<string, (key: string, write: () => Promise<unknown>) => Promise<unknown>> = {
         '{self}update': (key, write) => strong.update(key, () => write().then(() => -1), limit),
         '{self}transaction': (key, write) =>
-          strong.transaction(
-            (tx) =>
-              tx
-                .get(key)
-                .then(write)
-                .then(() => tx.put(key, -1)),
-            limit,
-          ),
+          strong.transaction((tx) => runs[runs.push(tx.get(key).then(write)) - 1]!.then(() => tx.put(key, -1)), limit),
       }
       for (const [key, call] of Object.entries(calls)) {
         const writes: Promise<unknown>[] = []
@@ -139,6 +133,8 @@ export function mistakesSuite(name: string, open: () => Store): void {
             message: /with a separate call, it conflicts with itself, and each run repeats that write/,
           },
         )
+        // A run that was reading when the time ran out still makes its write.
+        await Promise.allSettled(runs)
         await Promise.all(writes)
         assert.ok(writes.length > 1)
         assert.deepEqual(await contentsOf(strong, key), [writes.length])
