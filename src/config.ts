@@ -234,7 +234,7 @@ export const RepairLimits = {
    * a quarter of a gigabit link, which leaves the rest to requests.
    */
   repairBytesPerSecondDefault: 32 * MiB,
-  /** Default rate of transfers while they slow down no client. A terabyte then moves in two hours. */
+  /** Default rate limit of transfers while they slow down no client: about a gigabit link. */
   transferBytesPerSecondDefault: 128 * MiB,
   /**
    * Writes that a node has in flight to another site, and that it relays for other sites. Further
