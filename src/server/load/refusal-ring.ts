@@ -26,6 +26,7 @@ const taken = -(2 ** 31)
 export const refusalRingBytes = ringAt + sizeOfRecordRing(ringSize)
 
 export class RefusalRing {
+  readonly buffer: SharedArrayBuffer
   readonly #unrecorded: Int32Array
   readonly #ring: RecordRing
   /** The kind that this thread last wrote into each slot, by the slot's start, and the reverse. */
@@ -33,6 +34,7 @@ export class RefusalRing {
   readonly #starts = new Map<string, number>()
 
   constructor(buffer: SharedArrayBuffer, offset: number) {
+    this.buffer = buffer
     this.#unrecorded = new Int32Array(buffer, offset, refusalReasons.length)
     this.#ring = new RecordRing(buffer, offset + ringAt, ringSize)
   }

@@ -29,8 +29,12 @@ type Server = { readonly port: number; readonly counterMemory: CounterMemory }
 function collecting(t: TestContext, { counterMemory }: Server): () => CountedRefusals[] {
   const { mock } = t.mock.method(RefusalRing.prototype, 'read')
   return () => {
-    for (const { refusals } of loadRecordersOf(counterMemory).inUse()) refusals.read()
-    const counted = mock.calls.flatMap(({ result }) => result!)
+    const own = loadRecordersOf(counterMemory).inUse()
+    for (const { refusals } of own) refusals.read()
+    // The node of another test file may still run in this process, and read its rings.
+    const isOwn = (ring: unknown): boolean =>
+      own.some(({ refusals }) => refusals.buffer === (ring as RefusalRing).buffer)
+    const counted = mock.calls.flatMap((call) => (isOwn(call.this) ? call.result! : []))
     mock.resetCalls()
     return counted
   }
